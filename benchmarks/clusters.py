@@ -12,7 +12,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from virtual_cluster import Network
+from tests.simulation.network import Network
 
 SIZES = [3, 24, 100]
 TIMEOUT_S = 300.0

@@ -4,7 +4,8 @@ import contextlib
 import signal
 
 import pytest
-from helpers import DEADLINE_S, Process, run_node, wait_until
+
+from tests.helpers import DEADLINE_S, Process, run_node, wait_until
 
 if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:  # by nohup; nodes would ignore it, too
     signal.signal(signal.SIGHUP, signal.SIG_DFL)

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 import yaml
-from helpers import write_private
 
-from counter.config import parse_arguments
+from counter.runtime.config import parse_arguments
+from tests.helpers import write_private
 
 PROJECT = Path(__file__).parents[1]
 DEPLOY = PROJECT / "deploy"

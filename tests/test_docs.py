@@ -14,12 +14,12 @@ import subprocess
 import urllib.parse
 
 import pytest
-from helpers import PROGRAM, run_node, wait_until, write_private
 
 from counter.api.routes import MESSAGE_PATH, PATHS
 from counter.api.tokens import Tokens
-from counter.config import Config, parse_arguments
+from counter.runtime.config import Config, parse_arguments
 from counter_server import main
+from tests.helpers import PROGRAM, run_node, wait_until, write_private
 
 ROOT = PROGRAM.parent
 DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("[!.]*/README.md")]

@@ -14,9 +14,9 @@ import re
 import socket
 from collections.abc import Collection, Sequence
 
-from counter.addresses import split_address
-from counter.config import Config
 from counter.http.http1 import Header, HttpError, Request
+from counter.runtime.addresses import split_address
+from counter.runtime.config import Config
 
 PORT = re.compile(r"\.?(:[0-9]*)?\Z")  # with the dot that may end a host name
 IP_ADDRESS = re.compile(r"[0-9.]+|\[[0-9a-f:.]+\]")  # no host name has only digits and dots

@@ -1,7 +1,7 @@
 """The values of the counters in the last hour, for the charts on the page."""
 
 from counter.cluster.view import Cluster
-from counter.counting.counter import Counter
+from counter.crdt.store import Counter
 
 STEP_S = 10  # between two values
 VALUES_MAX = 360  # of a counter

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from counter.api import parameters
 from counter.api.handlers import JSON, NodeParts, format_json
 from counter.api.parameters import Query
-from counter.counting.identifiers import Dot
-from counter.counting.windows import parse_series
+from counter.crdt.identifiers import Dot
+from counter.crdt.windows import parse_series
 from counter.http.http1 import HttpError, Request, format_response_head, stopping
 
 EVENT_INTERVAL_S = 0.1  # at least, between two events of a stream

@@ -13,9 +13,8 @@ from typing import NamedTuple
 from counter.api import parameters
 from counter.api.handlers import NodeParts, format_json
 from counter.api.parameters import Query
-from counter.counting.bounds import NO_BOUNDS
-from counter.counting.counter import Counted
-from counter.counting.errors import (
+from counter.crdt.bounds import NO_BOUNDS
+from counter.crdt.errors import (
     KeyReused,
     NotCounted,
     OutOfBounds,
@@ -23,7 +22,8 @@ from counter.counting.errors import (
     TooManyKeys,
     WindowEnded,
 )
-from counter.counting.identifiers import format_increment_id
+from counter.crdt.identifiers import format_increment_id
+from counter.crdt.store import Counted
 from counter.http.http1 import HttpError, Request, stopping
 
 ACKS_MAX = 999_999

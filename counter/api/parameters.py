@@ -8,10 +8,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from counter.counting.bounds import NO_BOUNDS, Bounds
-from counter.counting.identifiers import Dot, parse_increment_id
-from counter.counting.validation import AMOUNT_MAX, BATCH_MAX, KEY_MAX
-from counter.counting.windows import CONTROL_CHARACTERS, NAME_MAX, is_plain_name, parse_series
+from counter.crdt.bounds import NO_BOUNDS, Bounds
+from counter.crdt.identifiers import Dot, parse_increment_id
+from counter.crdt.validation import AMOUNT_MAX, BATCH_MAX, KEY_MAX
+from counter.crdt.windows import CONTROL_CHARACTERS, NAME_MAX, is_plain_name, parse_series
 from counter.http.http1 import HttpError, Request, decode_component, parse_query
 
 Query = Mapping[str, str]  # the parameters of a request, decoded

@@ -14,7 +14,7 @@ from counter.cluster.channel import DIGEST_HEADER, SIGNATURE_HEADER
 from counter.cluster.channel import PATH as MESSAGE_PATH
 from counter.cluster.messages import BODY_MAX as MESSAGE_MAX
 from counter.cluster.messages import WrongSignature
-from counter.counting.errors import NotCounted
+from counter.crdt.errors import NotCounted
 from counter.http.http1 import (
     Header,
     HttpError,

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from counter.files import read_private_file
 from counter.http.http1 import HttpError, Request
+from counter.runtime.files import read_private_file
 
 TOKEN = re.compile(r"[A-Za-z0-9._~+/-]{1,512}=*\Z")
 AUTHORIZATION = re.compile(r"bearer +([A-Za-z0-9._~+/-]+=*)\Z", re.IGNORECASE)

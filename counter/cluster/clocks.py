@@ -15,7 +15,7 @@ import time
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from counter.config import Clock
+from counter.runtime.config import Clock
 
 log = logging.getLogger("counter.clocks")
 

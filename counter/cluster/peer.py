@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from counter.cluster.messages import LEFT, Member
-from counter.counting.identifiers import Dot, Replica
+from counter.crdt.identifiers import Dot, Replica
 
 
 @dataclass(slots=True, eq=False)

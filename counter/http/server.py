@@ -19,7 +19,7 @@ from typing import Any
 
 from counter.http.http1 import HttpError, Request, format_error, overloaded
 from counter.http.reader import RECEIVE_SIZE, RequestReader
-from counter.tls import Certificates
+from counter.runtime.tls import Certificates
 
 log = logging.getLogger("counter.http")
 

@@ -1,0 +1,1 @@
+"""Process-level services: options, logging, signals, credentials and threads."""

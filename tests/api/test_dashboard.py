@@ -1,0 +1,466 @@
+"""The web page of a node in a real browser: Chromium, which selenium controls."""
+
+import contextlib
+import os
+import shutil
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
+
+import pytest
+import requests
+
+from counter.api.status import PAGE
+from tests.helpers import wait_until, write_private
+
+errors = pytest.importorskip("selenium.common.exceptions")
+webdriver = pytest.importorskip("selenium.webdriver")
+Keys = webdriver.Keys
+
+pytestmark = pytest.mark.heavy
+
+CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
+CHROMEDRIVER = shutil.which("chromedriver")
+CSS = "css selector"
+FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
+LAYOUTS = [(390, "light"), (390, "dark"), (1280, "light"), (1280, "dark")]
+LONG_NAME = "service.europe-west/" + "checkout." * 24
+
+# These scripts return a description of everything that looks wrong.
+
+FIND_OVERFLOWS = """
+const found = [];
+const width = document.documentElement.clientWidth;
+if (document.documentElement.scrollWidth > width) found.push("the page is too wide");
+for (const element of document.querySelectorAll("body *")) {
+  if (!element.checkVisibility() || element.closest("#pills, .unseen")) continue;
+  const {left, right} = element.getBoundingClientRect();
+  const isInside = left >= -1 && right <= width + 1;
+  const isCut = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1;
+  const mayBeCut = element.matches(".start, h1, svg *");
+  if (!isInside || (isCut && !mayBeCut)) found.push(element.outerHTML);
+}
+return found;
+"""
+
+FIND_BROKEN_ROWS = """
+const rows = [...document.querySelectorAll("#rows tr")];
+return rows.filter(row => row.offsetHeight > 49).map(row => row.innerText);
+"""
+
+# The contrast is that of WCAG 2.2.
+FIND_PALE_TEXTS = """
+const parse = colour => colour.match(/[\\d.]+/g).map(Number);
+const light = ([red, green, blue]) => [red, green, blue].map(part => {
+  part /= 255;
+  return part <= .04045 ? part / 12.92 : ((part + .055) / 1.055) ** 2.4;
+}).reduce((sum, part, index) => sum + part * [.2126, .7152, .0722][index], 0);
+const findBackground = element => {
+  const colour = parse(getComputedStyle(element).backgroundColor);
+  return colour[3] === 0 ? findBackground(element.parentElement) : colour;
+};
+const found = [];
+const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+while (texts.nextNode()) {
+  const element = texts.currentNode.parentElement;
+  const isShown = element.checkVisibility({opacityProperty: true});
+  const isText = texts.currentNode.textContent.trim() && !element.closest("script, .unseen");
+  if (!isShown || !isText) continue;
+  const style = getComputedStyle(element);
+  const colour = parse(element.closest("svg") ? style.fill : style.color);
+  const [dark, bright] = [light(colour), light(findBackground(element))].sort((a, b) => a - b);
+  const contrast = (bright + .05) / (dark + .05);
+  if (contrast < 4.5) found.push(`${contrast.toFixed(1)}: ${element.outerHTML}`);
+}
+return found;
+"""
+
+
+@pytest.fixture(scope="module")
+def browser():
+    if not (CHROMIUM and CHROMEDRIVER) and "CI" not in os.environ:
+        pytest.skip("this needs chromium and chromedriver")
+    options = webdriver.ChromeOptions()
+    options.binary_location = CHROMIUM
+    for flag in FLAGS:
+        options.add_argument(flag)
+    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+    browser = webdriver.Chrome(options, webdriver.ChromeService(CHROMEDRIVER))
+    yield browser
+    browser.quit()
+
+
+class Page:
+    """The page as a user sees it."""
+
+    def __init__(self, browser):
+        self.browser = browser
+
+    def open(self, node, name=""):
+        self.open_url(f"http://{node.address}/#{name}")
+        wait_until(lambda: self.find("main").is_displayed())
+
+    def open_url(self, url):
+        self.browser.get("about:blank")  # otherwise, another name would not load it again
+        self.browser.get(url)
+
+    def find(self, selector):
+        return self.browser.find_element(CSS, selector)
+
+    def use(self, selector, action):
+        """Call a function with an element, again if the page replaces it meanwhile."""
+        while True:
+            with contextlib.suppress(errors.StaleElementReferenceException):
+                return action(self.find(selector))
+
+    def read(self, selector):
+        return self.use(selector, lambda element: element.text)
+
+    def click(self, selector):
+        self.use(selector, lambda element: element.click())
+
+    def choose(self, name):
+        """Click a name in the list."""
+        picks = self.browser.find_elements(CSS, ".pick")
+        next(pick for pick in picks if pick.get_attribute("title") == name).click()
+
+    def list_names(self):
+        """Return the names in the list, from the top."""
+        script = (
+            "return [...document.querySelectorAll('#rows tr')].map(row => row.dataset.name)"
+        )
+        return self.browser.execute_script(script)
+
+    def wait_for(self, selector, text):
+        wait_until(lambda: text in self.read(selector))
+
+    def point_at(self, element):
+        webdriver.ActionChains(self.browser).move_to_element(element).perform()
+
+    def press(self, *keys):
+        webdriver.ActionChains(self.browser).send_keys(*keys).perform()
+
+    def set_layout(self, width, scheme):
+        size = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+        features = [{"name": "prefers-color-scheme", "value": scheme}]
+        self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+        # The chart is drawn again in the next frame.
+        self.browser.execute_async_script(
+            "const done = arguments[0]; requestAnimationFrame(() => setTimeout(done))"
+        )
+
+    def check_layouts(self):
+        """Check that all texts are readable on a desktop and on a telephone."""
+        for width, scheme in LAYOUTS:
+            self.set_layout(width, scheme)
+            for script in (FIND_OVERFLOWS, FIND_BROKEN_ROWS, FIND_PALE_TEXTS):
+                assert self.browser.execute_script(script) == [], (width, scheme)
+
+    def list_errors(self):
+        """Return what the console says about bugs, not about refused requests."""
+        messages = [entry["message"] for entry in self.browser.get_log("browser")]
+        return [message for message in messages if "Failed to load resource" not in message]
+
+
+@pytest.fixture
+def page(browser):
+    page = Page(browser)
+    page.set_layout(1280, "light")
+    yield page
+    errors = page.list_errors()
+    browser.get("about:blank")
+    assert errors == []
+
+
+def test_the_page_has_at_most_60_kilobytes():
+    assert len(PAGE.encode()) <= 60_000
+
+
+# What the page shows in each state.
+
+
+def test_a_new_node_says_how_to_count(page, node):
+    page.open(node)
+    page.check_layouts()
+    assert page.read("#name") == "Waiting for the first increment"
+    assert f"http://{node.address}/increment/orders" in page.read("#commands")
+    node.post("/increment/orders")
+    page.wait_for("#value", "1")
+    assert page.list_names() == ["orders"]
+
+
+def test_a_wrong_name_in_the_address_leads_to_all_counters(page, node):
+    node.post("/increment/orders")
+    page.open(node, "no//name")
+    page.wait_for("#name", "All counters")
+
+
+def test_long_names_and_values_are_readable(page, node):
+    amounts = {LONG_NAME: 2**53 - 1, "minus": 1 - 2**53, "<b>\"ü\" & '日'</b>/x%2F": 7}
+    node.post("/increments", json=amounts)
+    for _ in range(999):
+        node.post(f"/increment/minus?amount={1 - 2**53}")
+    page.open(node)
+    page.check_layouts()
+    for name in amounts:
+        page.choose(name)
+        page.wait_for("#name", name)
+        page.check_layouts()
+    page.open(node, "minus")
+    page.wait_for("#value", f"{1000 * (1 - 2**53):,}")
+
+
+def test_5000_counters_are_sorted_filtered_and_turned_over(page, node):
+    for start in range(0, 5000, 1000):
+        names = range(start, start + 1000)
+        node.post("/increments", json={f"user/{name:04}": name + 1 for name in names})
+    page.open(node)
+    page.check_layouts()
+    assert page.read("#size") == "5,000 counters"
+    assert page.read("#position") == "1–50 of 5,000"
+    assert page.list_names()[0] == "user/4999"
+    page.click("#next")
+    assert page.list_names()[0] == "user/4949"
+    page.click("#order [value=name]")
+    assert page.list_names()[:2] == ["user/0000", "user/0001"]
+    page.find("#filter").send_keys("R/123")
+    assert page.list_names() == [f"user/{number}" for number in range(1230, 1240)]
+
+
+def test_windows_are_bars(page, node):
+    node.post("/increments", json={"visits": 88, "visits@1d:400": 5, "visits@1h": 3})
+    page.open(node, "visits")
+    page.wait_for("#facts", "today 5")
+    assert len(page.list_names()) == 1
+    labels = [button.text for button in page.browser.find_elements(CSS, "#ranges *")]
+    assert labels == ["15 min", "1 h", "24 hours", "61 hours", "30 days", "401 days"]
+    page.click("#ranges :last-child")
+    page.wait_for("#value", "5")
+    page.wait_for("#readout", "UTC: 5 so far")
+    page.find("#plot").send_keys(Keys.ARROW_LEFT)
+    page.wait_for("#readout", "UTC: 0")
+    page.check_layouts()
+
+
+def test_a_lost_peer_is_the_first_thing_one_sees(page, start_process):
+    """Then the whole page is grey when its own node is gone, and links to the others."""
+    first = start_process()
+    others = []
+    for _ in range(2):
+        others.append(start_process("--peers", first.client.address, "--peer-timeout", 1))
+    wait_until(lambda: len(first.client.list_active_peers()) == 2)
+    first.client.post("/increment/orders")
+    page.open(first.client)
+    assert not page.find("#trouble").is_displayed()
+    others[0].kill()
+    lost = others[0].client.address
+    page.wait_for("#trouble", f"{lost} has been lost")
+    assert page.browser.title.startswith("! 1 lost")
+    page.check_layouts()
+    first.kill()
+    page.wait_for("#trouble", "This node has not answered")
+    page.check_layouts()
+    assert page.read("#trouble a") == others[1].client.address
+    others[1].client.post("/increment/orders")
+    page.click("#trouble a")
+    page.wait_for("#trouble", "This node is alone")
+
+
+def test_trouble_moves_no_row_under_the_pointer(page, start_node, tmp_path):
+    """Otherwise it is the first thing one sees."""
+    folder = tmp_path / "disk"
+    folder.mkdir()
+    node = start_node(data=str(folder / "data"))
+    node.post("/increment/orders?durable=true")
+    page.open(node)
+    page.wait_for("#node-list", "saved")
+    row = page.find(".pick")
+    position = row.rect
+    page.point_at(row)
+    folder.rename(tmp_path / "elsewhere")
+    node.post("/increment/orders")
+    page.wait_for("#trouble", "The data file fails")
+    assert row.rect == position
+    page.point_at(page.find("#cluster"))
+    wait_until(lambda: row.rect["y"] > position["y"])
+    page.check_layouts()
+    position = row.rect
+    page.point_at(row)
+    (tmp_path / "elsewhere").rename(folder)
+    wait_until(lambda: not page.find("#trouble").is_displayed())
+    assert row.rect == position
+
+
+@pytest.mark.parametrize(
+    "options, trouble",
+    [
+        ({"peers": ("127.0.0.1:1",)}, "it waits for 127.0.0.1:1"),
+        ({"max_counters": 1}, "--max-counters"),
+    ],
+)
+def test_the_page_says_what_an_operator_can_do(page, start_node, options, trouble):
+    node = start_node(**options)
+    node.post("/increment/orders")
+    page.open(node)
+    page.wait_for("#trouble", trouble)
+    page.check_layouts()
+
+
+# What users may change.
+
+
+@pytest.fixture
+def guarded_node(start_node, tmp_path):
+    """Return a client of a node with three tokens, one of which may only read."""
+    tokens = "read see\nwrite change\nwrite part shop/\n"
+    node = start_node(token_file=write_private(tmp_path / "tokens", tokens))
+    node.headers["Authorization"] = "Bearer change"
+    node.post("/increments", json={"orders": 5, "shop/a": 2})
+    return node
+
+
+@pytest.mark.parametrize("token", ["see", "part"])
+def test_a_token_decides_what_the_page_offers(page, guarded_node, token):
+    page.open_url(f"http://{guarded_node.address}/#orders")
+    page.wait_for("#sign-in", "This node asks for a token")
+    page.check_layouts()
+    page.find("#token").send_keys(token, Keys.ENTER)
+    page.wait_for("#value", "5")
+    page.check_layouts()
+    if token == "see":
+        assert page.read("#read-only") == "read-only"
+        assert not page.find("#by-hand").is_displayed()
+    else:
+        page.click("#by-hand")
+        page.click("#add")
+        page.wait_for("#said", "this token may change only counters whose names begin with")
+    assert guarded_node.count("orders") == 5
+    page.click("#sign-out")
+    page.wait_for("#sign-in", "This node asks for a token")
+
+
+def test_a_read_only_page_offers_no_changes(page, start_node):
+    node = start_node(read_only_page=True)
+    node.post("/increment/orders")
+    page.open(node, "orders")
+    page.wait_for("#read-only", "read-only")
+    assert not page.find("#by-hand").is_displayed()
+
+
+def test_the_button_under_the_pointer_stays_that_of_its_counter(page, node):
+    """Ten counters that belong above it wait until somebody wants to see them."""
+    node.post("/increments", json={"orders": 5, "views": 3})
+    page.open(node)
+    page.click("#by-hand")
+    button = page.find('[aria-label="+1 to views"]')
+    page.point_at(button)
+    node.post("/increments", json={f"a{number}": 1000 for number in range(10)})
+    page.wait_for("#new", "10 new – show")
+    webdriver.ActionChains(page.browser).click().perform()
+    wait_until(lambda: node.count("views") == 4)
+    page.wait_for("#said", "views +1")
+    assert page.list_names() == ["orders", "views"]
+    page.click("#new")
+    assert len(page.list_names()) == 12
+    page.click("#said button")
+    wait_until(lambda: node.count("views") == 3)
+    assert node.count("orders") == 5
+
+
+def test_a_new_value_is_set_only_after_a_question(page, node):
+    node.post("/increment/shop/über uns?amount=1234")
+    page.open(node)
+    page.click(".pick")
+    page.click("#by-hand")
+    page.click("#set")
+    assert page.read("#question-text").startswith("shop/über uns is 1,234 now.")
+    page.click("#cancel")
+    assert node.count("shop/über uns") == 1234
+    page.click("#set")
+    page.find("#answer").send_keys(Keys.BACKSPACE, "70")
+    page.click("#confirm")
+    page.wait_for("#value", "70")
+    assert node.count("shop/über uns") == 70
+
+
+def test_the_page_can_be_used_with_the_keyboard(page, node):
+    amounts = {f"counter-{number:02}": 99 - number for number in range(30)}
+    node.post("/increments", json=amounts)
+    page.open(node)
+    page.press("j", "j", Keys.ENTER)
+    page.wait_for("#name", "counter-01")
+    page.press(Keys.ESCAPE)
+    page.wait_for("#name", "All counters")
+    page.press("/", "25")
+    assert page.list_names() == ["counter-25"]
+
+
+# How the page talks to its node.
+
+
+class Proxy(BaseHTTPRequestHandler):
+    """A proxy that shows the node at `address` under the path /counters/."""
+
+    protocol_version = "HTTP/1.1"
+    address = ""
+
+    def do_GET(self):
+        length = int(self.headers.get("Content-Length", 0))
+        response = requests.request(
+            self.command,
+            self.path.replace("/counters", f"http://{self.address}", 1),
+            headers={**self.headers, "Connection": "close"},
+            data=self.rfile.read(length),
+            timeout=60,
+        )
+        self.send_response(response.status_code)
+        for name in ("Content-Type", "Content-Length", "Content-Security-Policy"):
+            if name in response.headers:
+                self.send_header(name, response.headers[name])
+        self.end_headers()
+        self.wfile.write(response.content)
+
+    do_POST = do_GET
+
+    def log_message(self, *_):
+        pass
+
+
+def test_the_page_works_behind_a_proxy(page, node):
+    node.post("/increment/shop/orders")
+    handler = type("ProxyOfNode", (Proxy,), {"address": node.address})
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as proxy:
+        proxy.daemon_threads = True
+        threading.Thread(target=proxy.serve_forever).start()
+        page.open_url(f"http://127.0.0.1:{proxy.server_port}/counters/#shop/orders")
+        page.wait_for("#value", "1")
+        page.click("#by-hand")
+        page.click("#add")
+        page.wait_for("#value", "2")
+        page.browser.get("about:blank")
+        proxy.shutdown()
+    assert node.count("shop/orders") == 2
+
+
+def test_an_open_page_sends_at_most_two_requests_in_a_second(page, node):
+    """After it has loaded everything once.  It sends none while it is hidden."""
+    node.post("/increment/orders")
+    page.open(node, "orders")
+    page.wait_for("#about", " MB")  # this is loaded last
+    page.browser.execute_script("performance.clearResourceTimings()")
+    script = "return performance.getEntriesByType('resource').map(entry => entry.startTime)"
+    wait_until(lambda: len(page.browser.execute_script(script)) > 9)
+    times = page.browser.execute_script(script)
+    pauses = [later - earlier for earlier, later in pairwise(times)]
+    assert min(pauses) > 490
+    page.browser.execute_script("""
+        window.hasLooked = false;
+        Object.defineProperty(document, "hidden", {get() {
+            performance.clearResourceTimings();
+            window.hasLooked = true;
+            return true;
+        }});
+    """)
+    wait_until(lambda: page.browser.execute_script("return hasLooked"))
+    assert page.browser.execute_script(script) == []

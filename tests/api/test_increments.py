@@ -1,0 +1,182 @@
+"""Requests that change counters: POST /increment, POST /increments and POST /reset."""
+
+import time
+import uuid
+
+import pytest
+
+from tests.helpers import NOW, connect, get_problem, wait_until
+
+AMOUNT_MAX = 2**53 - 1
+
+
+# One counter.
+
+
+def test_values_have_no_limit(node):
+    for _ in range(2**12):
+        node.node.counter.increment("visits", AMOUNT_MAX, NOW)
+    assert node.count("visits") == 2**12 * AMOUNT_MAX
+
+
+def test_an_increment_beyond_the_bounds_of_the_request_is_refused(node):
+    """The answer has the current value.  An amount of 0 only asks whether it is in bounds."""
+    assert node.post("/increment/seats?amount=10&max=10").status_code == 200
+    for query in ("max=10", "amount=-1&min=10", "amount=0&min=11"):
+        refused = node.post(f"/increment/seats?{query}")
+        assert get_problem(refused) == (409, "out-of-bounds")
+        assert refused.json()["count"] == 10
+    assert node.post("/increment/seats?amount=0&max=10").json() == {
+        "name": "seats",
+        "count": 10,
+    }
+    assert node.count("seats") == 10
+
+
+def test_a_full_node_still_counts_the_counters_that_it_has(start_node):
+    """But it refuses all of a batch that needs another one."""
+    node = start_node(max_counters=1)
+    node.post("/increment/a")
+    refused = node.post("/increments", json={"a": 1, "b": 1})
+    assert get_problem(refused) == (507, "counters-full")
+    assert node.post("/increment/a").json()["count"] == 2
+
+
+def test_an_increment_counts_although_its_client_has_hung_up(node):
+    """But half of a request counts nothing."""
+    head = b"POST /increment HTTP/1.1\r\nHost: localhost\r\nContent-Length: 13\r\n\r\n"
+    request = head + b'{"amount": 5}'
+    for data in (request[:-1], request):
+        with connect(node) as client:
+            client.sendall(data)
+    wait_until(lambda: node.count() > 0)
+    assert node.count() == 5
+
+
+# Several counters.
+
+
+def test_a_batch_with_a_mistake_changes_nothing_and_the_answer_names_it(node):
+    refused = node.post("/increments", json={"visits": 1, "clicks": 0})
+    assert refused.status_code == 400
+    assert refused.json()["detail"].startswith("clicks: ")
+    assert node.get("/counts").json()["counts"] == {}
+
+
+@pytest.mark.parametrize("size, status", [(0, 400), (1000, 200), (1001, 400)])
+def test_a_batch_has_1_to_1000_counters(node, size, status):
+    amounts = {f"counter-{number}": 1 for number in range(size)}
+    assert node.post("/increments", json=amounts).status_code == status
+
+
+@pytest.mark.parametrize("body", ["", "[1]", "{", '{"a": 1, "a": 1}'])
+def test_a_batch_is_a_json_object_that_names_each_counter_once(node, body):
+    assert node.post("/increments", data=body).status_code == 400
+
+
+# Resets.
+
+
+def test_a_reset_sets_a_counter_to_0_or_to_another_value(node):
+    node.post("/increment/visits?amount=5")
+    assert node.post("/reset/visits?to=7").json()["count"] == 7
+    assert node.post("/reset/visits", json={"to": -1}).json()["count"] == -1
+    assert node.post("/reset/visits").json()["count"] == 0
+    node.post("/increment/visits")
+    assert node.delete("/count/visits").json()["count"] == 0
+
+
+# Idempotency keys.
+
+
+def test_a_request_with_a_key_can_be_repeated(cluster):
+    """It is counted once, whichever nodes receive it.  A repetition returns the same id."""
+    for path, body in (
+        ("/increment/a?amount=5", None),
+        ("/increments", {"a": 5, "b": 1}),
+        ("/reset/a?to=5", None),
+    ):
+        headers = {"Idempotency-Key": path}
+        first = cluster[0].post(path, json=body, headers=headers)
+        assert "Idempotent-Replayed" not in first.headers
+        cluster[1].get(f"/count?after={first.json()['id']}")
+        repeated = cluster[1].post(path, json=body, headers=headers)
+        assert repeated.headers["Idempotent-Replayed"] == "true"
+        assert repeated.json() == first.json()
+
+
+def test_a_key_is_for_one_request(node):
+    headers = {"Idempotency-Key": "order-4711"}
+    node.post("/increment/orders", headers=headers)
+    for path in ("/increment/orders?amount=2", "/increment/clicks", "/reset/orders?to=1"):
+        assert get_problem(node.post(path, headers=headers)) == (422, "key-reused")
+    assert node.get("/counts").json()["counts"] == {"orders": 1}
+
+
+def test_a_key_may_be_in_double_quotes(node):
+    for key in ('"order-4711"', "order-4711"):
+        node.post("/increment", headers={"Idempotency-Key": key})
+    assert node.count() == 1
+
+
+@pytest.mark.parametrize("key", ["", '""', "a b", "é", "x" * 256])
+def test_a_key_has_1_to_255_visible_ascii_characters(node, key):
+    headers = {"Idempotency-Key": key.encode("latin-1")}
+    assert node.post("/increment", headers=headers).status_code == 400
+    assert node.count() == 0
+
+
+def test_a_uuid7_older_than_the_idempotency_window_is_refused(start_node):
+    """It contains its time.  The node may have forgotten that it has counted the request."""
+    node = start_node(idempotency_window=100.0)
+    for age_s, status in ((90, 200), (110, 400)):
+        milliseconds = int((time.time() - age_s) * 1000)
+        key = uuid.UUID(int=milliseconds << 80 | 7 << 76 | 2 << 62)
+        response = node.post("/increment", headers={"Idempotency-Key": str(key)})
+        assert response.status_code == status
+
+
+def test_without_room_for_another_key_the_client_has_to_wait(start_node):
+    node = start_node(max_idempotency_keys=1)
+    node.post("/increment", headers={"Idempotency-Key": "first"})
+    refused = node.post("/increment", headers={"Idempotency-Key": "second"})
+    assert get_problem(refused) == (503, "keys-full")
+    assert refused.headers["Retry-After"] == "60"
+    assert node.post("/increment", headers={"Idempotency-Key": "first"}).status_code == 200
+
+
+# Waiting for other nodes and for the disk.
+
+
+def test_a_client_can_wait_until_other_nodes_hold_its_increment(cluster):
+    for path, body in (("/increment/a", None), ("/increments", {"a": 1}), ("/reset/a", None)):
+        response = cluster[0].post(f"{path}?acks=3", json=body)
+        assert response.status_code == 200
+        assert response.json()["acks"] == 3
+        for node in cluster:
+            assert node.get(f"/increments/{response.json()['id']}").ok
+
+
+def test_with_too_few_nodes_the_answer_is_202_and_the_increment_stays(node):
+    response = node.post("/increment?acks=2&timeout=0.1")
+    assert response.status_code == 202
+    assert response.json()["acks"] == 1
+    assert node.count() == 1
+
+
+def test_an_increment_that_a_power_cut_could_erase_is_not_durable(start_node, tmp_path):
+    """The node has no data file, or does not wait until the disk has written it."""
+    node_without_file = start_node()
+    node_that_does_not_wait = start_node(data=str(tmp_path / "data"), fsync="never")
+    for node in (node_without_file, node_that_does_not_wait):
+        assert node.post("/increment?durable=true").status_code == 400
+        assert node.count() == 0
+
+
+def test_an_increment_can_be_looked_up_by_its_id(node):
+    id = node.post("/increment").json()["id"]
+    assert uuid.UUID(id).version == 8
+    assert node.get(f"/increments/{id}").json() == {"id": id, "applied": True}
+    next_id = id[:-1] + "2"
+    assert node.get(f"/increments/{next_id}").status_code == 404
+    assert node.get("/increments/4711").status_code == 400

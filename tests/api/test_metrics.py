@@ -1,0 +1,121 @@
+"""GET /metrics, as Prometheus reads it."""
+
+from collections import Counter
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from counter.api.prometheus import RequestTimes
+from tests.helpers import DEADLINE_S, connect, run_node, wait_until
+
+
+def read_metrics(text):
+    """Return {(name, labels, …): value}, such as {("counter_value", "visits"): 1.0}."""
+    metrics = {}
+    for family in text_string_to_metric_families(text):
+        assert family.documentation
+        for sample in family.samples:
+            key = (sample.name, *sample.labels.values())
+            assert key not in metrics  # Prometheus refuses all metrics if one is there twice
+            metrics[key] = sample.value
+    return metrics
+
+
+def test_counters_and_their_limits_are_metrics(node):
+    node.post("/increments", json={"visits": 5, 'quote"and\\backslash': 1, "a@1h": 2})
+    response = node.get("/metrics")
+    assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
+    metrics = read_metrics(response.text)
+    assert metrics["counter_value", "visits"] == 5
+    assert metrics["counter_value", 'quote"and\\backslash'] == 1
+    assert metrics["counter_increments_total",] == 3
+    assert metrics["counter_counters",] == 3
+    assert metrics["counter_counters_limit",] == 100_000
+    assert metrics["counter_windows",] == 1
+    assert metrics["counter_connections",] == 1
+    # If failures were not 0 from the start, rate() would not see the first one.
+    assert metrics["counter_http_requests_total", "/increment", "507"] == 0
+    assert metrics["counter_gossip_messages_failed_total",] == 0
+
+
+def test_a_node_does_not_report_the_increments_of_its_predecessor(
+    node, start_node, monkeypatch
+):
+    """Otherwise each restart would look like a burst of traffic."""
+    # The predecessor waits at most for this time until a peer has its history.
+    monkeypatch.setattr("replication.ANSWER_TIMEOUT_S", DEADLINE_S)
+    node.post("/increment")  # or this node would continue the history itself
+    with run_node(peers=(node.address,)) as predecessor:
+        for _ in range(5):
+            predecessor.post("/increment?acks=2")
+    successor = start_node(peers=(node.address,))
+    wait_until(lambda: successor.get("/readyz").ok)
+    successor.post("/increment")
+    assert successor.node.counter.contents()[successor.node.counter.replica] == 6
+    assert read_metrics(successor.get("/metrics").text)["counter_increments_total",] == 1
+
+
+def test_only_the_first_1000_counters_are_metrics(node):
+    for start in (0, 1000):
+        names = [f"counter-{number:04}" for number in range(start, start + 1000)]
+        node.post("/increments", json=dict.fromkeys(names, 1))
+    metrics = read_metrics(node.get("/metrics").text)
+    names = [name for name, *_ in metrics]
+    assert names.count("counter_value") == 1000
+    assert ("counter_value", "counter-0999") in metrics
+
+
+def test_requests_are_counted_by_route_and_status(node):
+    for path in ("/count/a", "/count/b", "/count?x=1", "/wrong", "/wrong/2"):
+        node.get(path)
+    metrics = read_metrics(node.get("/metrics").text)
+    requests = Counter()
+    for (name, *labels), value in metrics.items():
+        if name == "counter_http_requests_total":
+            requests[tuple(labels)] = value
+    assert +requests == {("/count", "200"): 2, ("/count", "400"): 1, ("other", "404"): 2}
+
+
+def test_the_log_tells_when_a_limit_is_reached_and_when_there_is_room_again(
+    start_node, caplog
+):
+    caplog.set_level("INFO", "counter.limits")
+    node = start_node(max_connections=2)
+    clients = [connect(node), connect(node)]
+    option = "option=--max-connections limit=2"
+    wait_until(lambda: f"limit reached: {option}" in caplog.messages)
+    for client in clients:
+        client.close()
+    wait_until(lambda: f"there is room again: {option}" in caplog.messages)
+
+
+def test_the_state_of_peers_and_of_the_data_file_are_metrics(start_node, tmp_path):
+    node = start_node(data=str(tmp_path / "data"))
+    peer = start_node(peers=(node.address,))
+    assert peer.post("/increment?acks=2").ok
+    confirmed = f'counter_peer_unconfirmed_increments{{address="{node.address}"}} 0\n'
+    wait_until(lambda: confirmed in peer.get("/metrics").text)
+    metrics = read_metrics(peer.get("/metrics").text)
+    assert metrics["counter_peers", "active"] == 1
+    assert metrics["counter_peers", "lost"] == 0
+    assert abs(metrics["counter_peer_clock_skew_seconds", node.address]) < 60
+    assert metrics["counter_gossip_messages_sent_total",] > 0
+    assert ("counter_data_ok",) not in metrics
+    metrics = read_metrics(node.get("/metrics").text)
+    assert metrics["counter_data_ok",] == 1
+
+
+@pytest.mark.parametrize(
+    "duration_s, bucket", [(0.00005, "0.0001"), (0.0001, "0.0001"), (0.3, "1")]
+)
+def test_a_duration_is_in_its_bucket_and_in_all_larger_ones(duration_s, bucket):
+    times = RequestTimes()
+    times.add("/count", 200, duration_s)
+    metrics = read_metrics(times.format())
+    name = "counter_http_request_duration_seconds"
+    bounds = [bound for key, *_, bound in metrics if key == f"{name}_bucket"]
+    counts = [metrics[f"{name}_bucket", "/count", bound] for bound in bounds]
+    assert counts == sorted(counts)
+    assert bounds[counts.index(1)] == bucket
+    assert metrics[f"{name}_count", "/count"] == 1
+    assert metrics[f"{name}_sum", "/count"] == duration_s

@@ -1,0 +1,116 @@
+"""GET /openapi.json describes the API as it is, for programs that generate clients."""
+
+import json
+from urllib.parse import quote
+
+import jsonschema
+import pytest
+
+from counter.api.routes import FORGET_PATH, MESSAGE_PATH, PATHS, PATHS_WITH_COUNTER
+from counter.api.status import OPENAPI
+from tests.helpers import run_node
+
+DOCUMENT = json.loads(OPENAPI)
+ID = "11111111-0000-8000-8000-000000000001"
+
+# Requests for all paths: the method, the path in the document, the path of the request and the
+# status of the answer.
+REQUESTS = """
+POST   /increment          /increment                             200
+POST   /increment          /increment?acks=2&timeout=0            202
+POST   /increment/{name}   /increment/über%20uns@1h               200
+POST   /increment/{name}   /increment/visits?durable=true&acks=1  200
+POST   /increment/{name}   /increment/visits?max=0                409
+POST   /increment/{name}   /increment/visits?amount=0&max=9       200
+POST   /increment/{name}   /increment/visits?amount=x             400
+POST   /reset              /reset                                 200
+POST   /reset/{name}       /reset/visits?to=5                     200
+POST   /increments         /increments                            200
+GET    /increments/{id}    /increments/{ID}                       404
+GET    /count              /count?fresh=true                      200
+GET    /count              /count?after={ID}&timeout=0            504
+GET    /count/{name}       /count/visits@1h?last=2                200
+DELETE /count              /count                                 200
+DELETE /count/{name}       /count/visits                          200
+GET    /watch              /watch?x=1                             400
+GET    /watch/{name}       /watch/a@b                             400
+GET    /counts             /counts?limit=1                        200
+GET    /history            /history                               200
+GET    /history/{name}     /history/über%20uns                    200
+GET    /peers              /peers                                 200
+GET    /healthz            /healthz                               200
+GET    /readyz             /readyz                                200
+GET    /metrics            /metrics                               200
+GET    /openapi.json       /openapi.json                          200
+"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """Return a client of a node with a data file and two counters."""
+    with run_node(data=str(tmp_path_factory.mktemp("node") / "data")) as node:
+        node.post("/increments", json={"visits": 1, "visits@1h": 2})
+        yield node
+
+
+@pytest.mark.heavy
+def test_the_document_is_valid():
+    pytest.importorskip("openapi_spec_validator").validate(DOCUMENT)
+
+
+def test_every_route_is_described_with_its_parameters():
+    described = {}
+    for path, methods in DOCUMENT["paths"].items():
+        for method, operation in methods.items():
+            parameters = operation.get("parameters", [])
+            in_query = {item["name"] for item in parameters if item["in"] == "query"}
+            described[method.upper(), path] = in_query
+
+    expected = {}
+    for path in PATHS.keys() - {"/", FORGET_PATH, MESSAGE_PATH}:  # for people and for nodes
+        for method, route in PATHS[path].items():
+            expected[method, path.replace("ID", "{id}")] = set(route.parameters)
+            if path in PATHS_WITH_COUNTER:
+                expected[method, f"{path}/{{name}}"] = set(route.parameters)
+    assert described == expected
+
+
+def refuse_other_fields(schema):
+    """Return a JSON schema that allows only the fields that it describes."""
+    if isinstance(schema, list):
+        return [refuse_other_fields(item) for item in schema]
+    if not isinstance(schema, dict):
+        return schema
+    strict = {key: refuse_other_fields(value) for key, value in schema.items()}
+    if "properties" in schema:
+        strict["additionalProperties"] = False
+    return strict
+
+
+@pytest.mark.parametrize("row", REQUESTS.strip().splitlines())
+def test_an_answer_is_as_described(node, row):
+    method, path, target, status = row.split()
+    body = {"visits": 1} if path == "/increments" else None
+    response = node.request(method, target.replace("{ID}", ID), json=body)
+    assert response.status_code == int(status)
+
+    responses = DOCUMENT["paths"][path][method.lower()]["responses"]
+    description = responses.get(status, responses["default"])
+    if "$ref" in description:
+        name = description["$ref"].removeprefix("#/components/responses/")
+        description = DOCUMENT["components"]["responses"][name]
+    content_type, _, _ = response.headers["Content-Type"].partition(";")
+    schema = refuse_other_fields(description["content"][content_type].get("schema", {}))
+    if content_type.endswith("json"):
+        components = refuse_other_fields(DOCUMENT["components"])
+        validator = jsonschema.Draft202012Validator({**schema, "components": components})
+        validator.validate(response.json())
+
+
+@pytest.mark.parametrize(
+    "name", ["a/b", "a//b", "/a", "...", "a/..", ".git", "ü@1h", "@1h", "a@1x", "a\nb"]
+)
+def test_a_name_is_as_described(node, name):
+    schema = jsonschema.Draft202012Validator(DOCUMENT["components"]["schemas"]["Name"])
+    response = node.get(f"/count/{quote(name, safe='')}")
+    assert response.ok == schema.is_valid(name)

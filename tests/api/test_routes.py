@@ -1,0 +1,122 @@
+"""The paths of the API, their methods, and the answers to wrong requests."""
+
+import pytest
+
+from tests.helpers import connect, get_problem, write_private
+
+ID = "11111111-0000-8000-8000-000000000001"
+
+WRONG_REQUESTS = """
+GET /conut                        404  no such path; POST /increment[/NAME]
+POST /increment/visits/           400  no part between slashes that is empty
+GET /count?first=1                400  unknown query parameter first; known here: after, fresh
+GET /healthz?verbose              400  unknown query parameter verbose; known here: none
+GET /counts?limit=1&limit=2       400  the query parameter limit was sent more than once
+GET /counts?prefix=%ff            400  malformed percent-encoding
+GET /counts?prefix=%0a            400  no control characters
+GET /counts?start=                400  the name of a counter has 1 to
+GET /counts?limit=0               400  limit must be an integer from 1 to 1000
+GET /counts?order=size            400  order must be one of name, value
+GET /counts?order=value&start=a   400  start needs the order by name
+GET /count?after=4711             400  the id of an increment is
+GET /count/a@1h:3?last=5          400  last must be an integer from 1 to 4
+GET /count/a@1h?last=0            400  last must be an integer from 1 to 61
+GET /count/a?last=1               400  last needs a counter with windows, such as a@1h
+GET /count?fresh=1                400  fresh must be one of false, true, active
+GET /count?fresh=true&after={ID}  400  send after or fresh
+GET /count?timeout=1              400  timeout needs after or fresh
+GET /count?fresh=true&timeout=61  400  timeout must be a number of seconds from 0 to 60
+POST /increment?timeout=1         400  timeout needs acks or durable
+POST /increment?acks=0            400  acks must be an integer from 1
+POST /increment?amount=0          400  an amount of 0 is only possible together with min
+POST /increment?amount=1.5        400  is not an integer from
+POST /increment/user@home         400  a counter with windows is NAME@WIDTH
+POST /increment/a%00b             400  no control characters
+POST /reset/visits@1h             400  a counter with windows cannot
+DELETE /count/visits@1h           400  a counter with windows cannot
+POST /count                       405  this path allows GET, DELETE, HEAD, OPTIONS
+GET /increment                    405  POST /increment[/NAME] adds to a counter
+POST /internal/gossip             401  wrong signature
+"""
+
+
+def split_row(row):
+    method, path, status, detail = row.split(maxsplit=3)
+    return method, path.replace("{ID}", ID), int(status), detail
+
+
+@pytest.mark.parametrize("row", WRONG_REQUESTS.strip().splitlines())
+def test_the_answer_to_a_wrong_request_says_what_to_send_instead(node, row):
+    """It is a problem document (RFC 9457)."""
+    method, path, status, detail = split_row(row)
+    response = node.request(method, path)
+    problem = response.json()
+    assert response.headers["Content-Type"] == "application/problem+json"
+    assert response.status_code == problem["status"] == status
+    assert problem["title"] == response.reason
+    assert detail in problem["detail"]
+    assert node.get("/counts").json()["counts"] == {}
+
+
+def test_the_header_allow_has_the_methods_of_a_path(node):
+    response = node.options("/count/visits")
+    assert response.status_code == 204
+    assert response.headers["Allow"] == "GET, DELETE, HEAD, OPTIONS"
+    assert node.put("/increment").headers["Allow"] == "POST, OPTIONS"
+
+
+@pytest.mark.parametrize("path", ["/count", "/counts", "/healthz", "/openapi.json", "/", "/x"])
+def test_the_answer_to_head_is_that_to_get_without_the_body(node, path):
+    head = node.head(path)
+    get = node.get(path)
+    assert head.status_code == get.status_code
+    assert head.headers["Content-Length"] == str(len(get.content))
+
+
+@pytest.mark.parametrize("size, status", [(2**16, 200), (2**16 + 1, 413)])
+def test_a_body_has_at_most_64_kib(node, size, status):
+    body = b'{"amount": 1}'.ljust(size)
+    assert node.post("/increment", data=body).status_code == status
+
+
+@pytest.mark.parametrize(
+    "line, header, status",
+    [
+        ("POST /nothing", "Authorization: Bearer secret", 404),
+        ("POST xincrement/a", "Authorization: Bearer secret", 404),
+        ("PUT /increment", "Authorization: Bearer secret", 405),
+        ("POST /increment?a=1", "Authorization: Bearer secret", 400),
+        ("POST /increment", "Authorization: Bearer secret", 413),
+        ("POST /increment", "Authorization: Bearer other", 401),
+        ("POST /increment", "Origin: http://example.org", 403),
+        ("POST http://example.org/increment", "Authorization: Bearer secret", 421),
+        ("POST /internal/gossip", "X: y", 401),
+        ("POST /internal/gossip", "Counter-Signature: 0", 401),
+    ],
+)
+def test_a_request_is_refused_by_its_head_before_its_body_arrives(
+    start_node, tmp_path, line, header, status
+):
+    node = start_node(token_file=write_private(tmp_path / "tokens", "write secret"))
+    head = [f"{line} HTTP/1.1", "Host: localhost", header, "Content-Length: 2000000"]
+    head += ["Expect: 100-continue", "", ""]
+    with connect(node) as client:
+        client.sendall("\r\n".join(head).encode())
+        answer = client.recv(9999).decode()
+    assert answer.startswith(f"HTTP/1.1 {status} ")
+    assert "\r\nConnection: close\r\n" in answer
+
+
+def test_peers_and_health_checks_are_served_when_clients_take_all_connections(start_node):
+    node = start_node(max_connections=2)
+    watchers = [connect(node) for _ in range(2)]
+    for watcher in watchers:
+        watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert watcher.recv(99)
+    node.close()  # its idle connection would make room
+    assert get_problem(node.get("/count")) == (503, "connections-full")
+    assert node.get("/healthz").ok
+    peer = start_node(peers=(node.address,))
+    assert peer.post("/increment?acks=2").json()["acks"] == 2
+    for watcher in watchers:
+        watcher.close()

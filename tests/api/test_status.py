@@ -1,0 +1,118 @@
+"""What a node tells about itself, also on its web page and to the command `check`."""
+
+import base64
+import hashlib
+import re
+
+import pytest
+
+from counter import __version__
+from counter.runtime.check import run_check
+from tests.helpers import get_problem, wait_until
+
+NOBODY = "127.0.0.1:1"  # nothing listens there
+
+
+def test_a_node_describes_itself(start_node, tmp_path):
+    node = start_node(data=str(tmp_path / "data"))
+    answer = node.get("/peers").json()
+    assert answer["peers"] == []
+    assert answer["self"]["address"] == node.address
+    assert answer["self"]["version"] == __version__
+    assert answer["self"]["data"]["ok"]
+
+
+def test_a_node_lists_its_peers(cluster):
+    node, *others = cluster
+    node.post("/increment?acks=3")  # then it has heard from both
+    peers = node.get("/peers").json()["peers"]
+    ids = {other.address: other.node.members.own.id for other in others}
+    assert {peer["address"]: peer["id"] for peer in peers} == ids
+    for peer in peers:
+        assert peer["state"] == "active"
+        assert peer["unconfirmed"] == 0
+        assert peer["version"] == __version__
+        assert abs(peer["skew_s"]) < 60
+
+
+def test_the_same_answer_can_have_a_count(node):
+    node.post("/increment/orders?amount=5")
+    assert node.get("/peers?count=orders").json()["count"] == 5
+    assert node.get("/peers?count=no//name").status_code == 400
+
+
+def test_a_node_is_not_ready_before_its_seed_has_answered(start_node, monkeypatch):
+    """It knows neither all nodes nor the time.  But it is healthy, and it counts."""
+    monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
+    node = start_node(peers=(NOBODY,))
+    old_key = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
+    for method, path, headers, cause in (
+        ("GET", "/readyz", {}, "not-ready"),
+        ("GET", "/count?fresh=true", {}, "not-ready"),
+        ("POST", "/increment", old_key, "time-unknown"),
+    ):
+        assert get_problem(node.request(method, path, headers=headers)) == (503, cause)
+    assert NOBODY in node.get("/readyz").json()["detail"]
+    assert node.get("/healthz").ok
+    assert node.post("/increment").ok
+    assert node.count() == 1
+
+
+def test_a_node_that_is_ready_has_the_counts_of_its_seed(start_node):
+    seed = start_node()
+    seed.post("/increments", json={f"counter-{number}": 1 for number in range(100)})
+    for _ in range(3):
+        node = start_node(peers=(seed.address,))
+        wait_until(lambda node=node: node.get("/readyz").ok)
+        assert len(node.get("/counts").json()["counts"]) == 100
+
+
+def test_a_node_goes_on_while_its_data_file_fails(start_node, tmp_path):
+    """It tells clients and operators, and it does not stop with success."""
+    folder = tmp_path / "disk"
+    folder.mkdir()
+    node = start_node(data=str(folder / "data"))
+    folder.rename(tmp_path / "elsewhere")
+    response = node.post("/increment?durable=true")
+    assert response.status_code == 202
+    assert response.json()["durable"] is False
+    assert node.get("/readyz").json()["data"] == "failing"
+    assert node.get("/peers").json()["self"]["data"]["lag_increments"] == 1
+    assert "counter_data_ok 0" in node.get("/metrics").text.splitlines()
+    assert not node.node.stop()
+
+
+def test_the_page_loads_and_runs_nothing_else(node):
+    """Its policy allows the scripts and styles in the page, by their hashes, and no others."""
+    response = node.get("/")
+    policy = response.headers["Content-Security-Policy"]
+    assert policy.startswith("default-src 'none'; ")
+    inline = re.findall(r"<(script|style)>(.*?)</\1>", response.text, re.DOTALL)
+    assert len(inline) >= 2
+    for tag, text in inline:
+        digest = base64.b64encode(hashlib.sha256(text.encode()).digest())
+        assert re.search(rf"{tag}-src [^;]*'sha256-{re.escape(digest.decode())}'", policy)
+    assert not re.search(r"(src|href)=[\"']?(https?:)?//", response.text)
+
+
+# The command `check`.
+
+
+def test_check_tells_whether_a_node_answers_and_whether_it_is_ready(
+    start_node, capsys, monkeypatch
+):
+    monkeypatch.setenv("http_proxy", f"http://{NOBODY}")
+    node = start_node(peers=(NOBODY,))
+    port = f"--port={node.node.server.port}"
+    run_check([port])
+    assert capsys.readouterr().out == '{"status": "alive"}\n'
+    with pytest.raises(OSError, match=f"it waits for {NOBODY}"):
+        run_check([port, "--wait=0.1"])
+    with pytest.raises(OSError, match=f"no node answers at http://{NOBODY}/healthz"):
+        run_check(["--port=1"])
+
+
+def test_check_waits_until_a_node_is_ready(start_node, capsys):
+    node = start_node(peers=(NOBODY,), join_timeout=0.5)
+    run_check([f"--port={node.node.server.port}", "--wait=60"])
+    assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'

@@ -1,0 +1,117 @@
+"""The tokens of clients: what they allow, and which files are accepted."""
+
+import pytest
+
+from counter.api.tokens import Tokens
+from tests.helpers import write_private
+
+TOKENS = """
+read  reader
+write writer
+write shop shop.
+"""
+
+
+@pytest.fixture
+def token_file(tmp_path):
+    write_private(tmp_path / "tokens", TOKENS)
+    return tmp_path / "tokens"
+
+
+@pytest.fixture
+def node(start_node, token_file):
+    return start_node(token_file=str(token_file))
+
+
+def show(token):
+    return {"Authorization": f"Bearer {token}"}
+
+
+@pytest.mark.parametrize(
+    "token, read, write, write_shop",
+    [
+        ("writer", 200, 200, 200),
+        ("shop", 200, 403, 200),
+        ("reader", 200, 403, 403),
+        ("other", 401, 401, 401),
+        ("", 401, 401, 401),
+    ],
+)
+def test_a_token_allows_to_read_and_perhaps_to_change_some_counters(
+    node, token, read, write, write_shop
+):
+    headers = show(token)
+    for path in ("/count", "/counts", "/peers"):
+        assert node.get(path, headers=headers).status_code == read
+    assert node.post("/increment/visits", headers=headers).status_code == write
+    assert node.post("/reset/visits", headers=headers).status_code == write
+    assert node.delete("/count/visits", headers=headers).status_code == write
+    assert node.post("/increment/shop.orders", headers=headers).status_code == write_shop
+    batch = {"shop.orders": 1, "visits": 1}
+    assert node.post("/increments", json=batch, headers=headers).status_code == write
+
+
+def test_a_client_without_a_token_is_told_to_send_one(node):
+    refused = node.get("/count")
+    assert refused.headers["WWW-Authenticate"] == 'Bearer realm="counter"'
+    assert "Authorization: Bearer TOKEN" in refused.json()["detail"]
+
+
+def test_some_paths_need_no_token(node):
+    for path in ("/healthz", "/readyz", "/openapi.json", "/"):
+        assert node.get(path).status_code == 200
+    assert node.options("/increment").status_code == 204
+
+
+def test_metrics_need_a_token_only_for_the_names_of_counters(node):
+    node.post("/increment/visits", headers=show("writer"))
+    assert "counter_increments_total 1\n" in node.get("/metrics").text
+    assert "visits" not in node.get("/metrics").text
+    assert "visits" in node.get("/metrics", headers=show("reader")).text
+
+
+def test_two_clients_can_use_the_same_idempotency_key(node):
+    """Neither can see or spoil the request of the other."""
+    for token in ("writer", "shop", "shop"):
+        headers = {"Idempotency-Key": "order-4711", **show(token)}
+        response = node.post("/increment/shop.orders", headers=headers)
+    assert response.headers["Idempotent-Replayed"] == "true"
+    assert response.json()["count"] == 2
+
+
+def test_a_stream_ends_when_its_token_is_withdrawn(node, token_file):
+    with node.get("/watch", headers=show("reader"), stream=True) as stream:
+        lines = stream.iter_lines(chunk_size=1)
+        assert next(lines).startswith(b"data: ")
+        token_file.write_text("write writer")
+        node.node.reload_files()
+        assert not any(lines)
+    assert node.get("/count", headers=show("reader")).status_code == 401
+
+
+def test_a_wrong_file_changes_nothing(node, token_file):
+    token_file.write_text("write")
+    node.node.reload_files()
+    assert node.get("/count", headers=show("reader")).status_code == 200
+
+
+@pytest.mark.parametrize(
+    "content, message",
+    [
+        ("", "has no tokens"),
+        ("read a\nadmin b", "line 2: a line is read TOKEN, or write TOKEN"),
+        ("read a shop.", "line 1: a line is"),
+        ("write a shop. more", "line 1: a line is"),
+        ("read a,b", "line 1: a token has 1 to 512 of"),
+    ],
+)
+def test_a_line_is_read_token_or_write_token_with_a_prefix(token_file, content, message):
+    token_file.write_text(content)
+    with pytest.raises(ValueError, match=message):
+        Tokens(str(token_file)).read()
+
+
+def test_a_file_that_other_users_can_read_is_refused(token_file):
+    token_file.chmod(0o640)
+    with pytest.raises(ValueError, match="open to other users"):
+        Tokens(str(token_file)).read()

@@ -1,0 +1,131 @@
+"""The command line: values, defaults and refusals, also of files with secrets."""
+
+import os
+
+import pytest
+
+from counter.runtime.addresses import parse_address
+from counter.runtime.config import Config, parse_arguments
+from counter.runtime.files import read_private_file, read_secret_file
+
+
+def test_all_options_have_defaults_and_help():
+    assert parse_arguments([]) == Config()
+    with pytest.raises(SystemExit) as exit:
+        parse_arguments(["--help"])
+    assert exit.value.code == 0
+
+
+def test_some_options_can_be_repeated():
+    config = parse_arguments(
+        "--peers localhost:1,[::1]:2 --peers h3:3 --allow-host a --allow-host b".split()
+    )
+    assert config.peers == ["localhost:1", "[::1]:2", "h3:3"]
+    assert config.allow_host == ["a", "b"]
+
+
+def test_an_empty_file_name_does_not_switch_tokens_off(capsys):
+    """It may come from a variable that is not set."""
+    with pytest.raises(SystemExit):
+        parse_arguments(["--token-file", ""])
+    assert "--token-file: is empty" in capsys.readouterr().err
+
+
+WRONG_OPTIONS = """
+--port 65536                  is not an integer from 0 to 65535
+--port 80.5                   is not an integer from 0 to 65535
+--peers localhost             is not HOST:PORT
+--peers localhost:1,::1:2     IPv6 goes in brackets
+--advertise localhost:99999   is not HOST:PORT
+--heartbeat-interval nan      is not a number of seconds
+--heartbeat-interval 0        is not a number of seconds, 0.01 or more
+--heartbeat-interval 6        --peer-timeout: must be longer than --heartbeat-interval
+--retry-backoff 6             --retry-backoff-max: must not be shorter than --retry-backoff
+--retry-workers 1             is not an integer from 2 to 256
+--log-level loud              invalid choice: 'loud'
+--cors-origin shop.example    is not an origin, such as
+--allow-host a/b              is not a host name
+--tls-cert /none              --tls-cert and --tls-key need each other
+--tls-ca /none                --tls-ca: needs --tls-cert and --tls-key
+--host 0.0.0.0                add --secret-file, --tls-ca or --insecure
+--host ::                     add --secret-file, --tls-ca or --insecure
+--host a..b                   argument --host: a..b
+--heart 5                     unrecognized arguments: --heart
+"""
+
+
+@pytest.mark.parametrize("row", WRONG_OPTIONS.strip().splitlines())
+def test_a_wrong_option_ends_the_program_with_one_line_and_status_2(capsys, row):
+    option, value, message = row.split(maxsplit=2)
+    with pytest.raises(SystemExit) as exit:
+        parse_arguments([option, value])
+    assert exit.value.code == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert option in line
+    assert message in line
+
+
+@pytest.mark.parametrize(
+    "text, address",
+    [
+        ("LocalHost:08080", "localhost:8080"),
+        (" box1.example:1 ", "box1.example:1"),
+        ("[0:0::1]:80", "[::1]:80"),
+    ],
+)
+def test_an_address_has_one_spelling(text, address):
+    """Nodes compare addresses as text."""
+    assert parse_address(text) == address
+    assert parse_address(address) == address
+
+
+@pytest.mark.parametrize(
+    "text", ["", ":80", "a:", "a:0", "a:٣", "a b:80", "[fe80::1%eth0]:80"]
+)
+def test_other_texts_are_no_addresses(text):
+    with pytest.raises(ValueError):
+        parse_address(text)
+
+
+@pytest.mark.parametrize(
+    "mode, owner, user, flags, is_refused",
+    [
+        (0o600, 7, 7, 0, False),
+        (0o640, 7, 7, 0, True),
+        (0o604, 7, 7, 0, True),
+        (0o644, 7, 0, 0, True),  # root could change the file, too
+        (0o444, 0, 7, 0, False),  # Kubernetes
+        (0o444, 0, 0, os.ST_RDONLY, False),  # Docker, in a container that runs as root
+    ],
+)
+def test_a_private_file_is_refused_if_its_user_left_it_open(
+    monkeypatch, tmp_path, mode, owner, user, flags, is_refused
+):
+    path = tmp_path / "secret"
+    path.write_text("secret")
+    fields = [*os.stat(path)]
+    fields[0] = mode
+    fields[4] = owner
+    file_system = [*os.statvfs(path)]
+    file_system[8] = flags
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(os, "fstat", lambda _: os.stat_result(fields))
+    monkeypatch.setattr(os, "fstatvfs", lambda _: os.statvfs_result(file_system))
+    if is_refused:
+        with pytest.raises(ValueError, match="open to other users"):
+            read_private_file(str(path))
+    else:
+        assert read_private_file(str(path)) == b"secret"
+
+
+def test_a_secret_file_has_a_long_secret_in_each_line(tmp_path):
+    path = tmp_path / "secret"
+    path.touch(mode=0o600)
+    path.write_text(f"{'1' * 32}\n\n {'2' * 32}\n")
+    assert read_secret_file(str(path)) == (b"1" * 32, b"2" * 32)
+    path.write_text(f"{'1' * 32}\nshort\n")
+    with pytest.raises(ValueError, match="a secret has at least 32 bytes"):
+        read_secret_file(str(path))
+    path.write_text("\n\n")
+    with pytest.raises(ValueError, match="is empty"):
+        read_secret_file(str(path))

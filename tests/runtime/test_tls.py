@@ -1,0 +1,123 @@
+"""Nodes with certificates: TLS for clients and between nodes."""
+
+import os
+import shutil
+import ssl
+import subprocess
+
+import pytest
+import requests
+
+from counter.runtime.check import run_check
+from tests.helpers import connect, wait_until
+
+EC = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+
+
+def openssl(folder, *arguments):
+    subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)
+
+
+def make_authority(folder):
+    """Make a certificate authority in a folder: ca.crt and ca.key."""
+    extensions = ["-addext", "keyUsage=critical,keyCertSign"]
+    files = ["-keyout", "ca.key", "-out", "ca.crt"]
+    openssl(folder, "req", "-x509", *EC, "-subj", "/CN=CA", *extensions, *files)
+
+
+def make_certificate(folder, name):
+    """Make a certificate for this machine, signed by the authority: NAME.crt and NAME.key."""
+    extensions = ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
+    extensions += ["-addext", "extendedKeyUsage=serverAuth,clientAuth"]
+    files = ["-keyout", f"{name}.key", "-out", f"{name}.csr"]
+    openssl(folder, "req", *EC, "-subj", f"/CN={name}", *extensions, *files)
+    authority = ["-CA", "ca.crt", "-CAkey", "ca.key", "-copy_extensions", "copy"]
+    files = ["-in", f"{name}.csr", "-out", f"{name}.crt"]
+    openssl(folder, "x509", "-req", *authority, *files)
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    """Return a folder with an authority and two certificates."""
+    folder = tmp_path_factory.mktemp("certificates")
+    make_authority(folder)
+    make_certificate(folder, "node")
+    make_certificate(folder, "new")
+    return folder
+
+
+@pytest.fixture
+def options(folder, tmp_path):
+    """Return the options of a node with its own copy of a certificate."""
+    for name in ("node.crt", "node.key", "ca.crt"):
+        shutil.copy(folder / name, tmp_path)
+    return {
+        "tls_cert": str(tmp_path / "node.crt"),
+        "tls_key": str(tmp_path / "node.key"),
+        "tls_ca": str(tmp_path / "ca.crt"),
+    }
+
+
+def test_nodes_with_certificates_of_one_authority_form_a_cluster(start_node, options):
+    node = start_node(**options)
+    peer = start_node(peers=(node.address,), **options)
+    assert peer.post("/increment?acks=2").json()["acks"] == 2
+    assert node.count() == 1
+
+
+def test_only_a_node_with_a_certificate_may_send_messages(start_node, options):
+    node = start_node(**options)
+    assert node.post("/internal/gossip").status_code == 403
+    node.cert = (options["tls_cert"], options["tls_key"])
+    assert node.post("/internal/gossip").status_code == 401  # it still has to sign them
+
+
+def test_clients_can_be_required_to_have_a_certificate(start_node, options):
+    node = start_node(tls_client_auth="required", **options)
+    with pytest.raises(requests.ConnectionError):
+        node.get("/count")
+    node.cert = (options["tls_cert"], options["tls_key"])
+    assert node.get("/count").ok
+
+
+def test_a_client_that_speaks_the_wrong_protocol_is_told_so(start_node, options):
+    with connect(start_node(**options)) as client:
+        client.sendall(b"GET /count HTTP/1.1\r\n\r\n")
+        assert b"use https://" in client.recv(9999)
+    with connect(start_node()) as client:
+        client.sendall(b"\x16\x03\x01")  # the beginning of a TLS handshake
+        assert b"use http://" in client.recv(9999)
+
+
+def test_a_key_that_other_users_can_read_is_refused(start_node, options):
+    os.chmod(options["tls_key"], 0o644)
+    with pytest.raises(ValueError, match="open to other users"):
+        start_node(**options)
+
+
+def test_new_certificates_are_used_without_a_restart(start_node, options, folder):
+    """The node notices new files.  If they do not belong together, it keeps the old ones."""
+    node = start_node(**options)
+
+    def read_certificate():
+        with connect(node) as client:
+            context = ssl.create_default_context(cafile=options["tls_ca"])
+            with context.wrap_socket(client, server_hostname="localhost") as tls_client:
+                ((name,),) = tls_client.getpeercert()["subject"]
+        return name
+
+    shutil.copy(folder / "new.crt", options["tls_cert"])
+    node.node.reload_files()
+    assert read_certificate() == ("commonName", "node")
+    shutil.copy(folder / "new.key", options["tls_key"])
+    wait_until(lambda: read_certificate() == ("commonName", "new"))
+
+
+def test_check_asks_a_node_whatever_its_certificate_says(start_node, options, capsys):
+    """An orchestrator that restarts nodes must not do so because a certificate has expired."""
+    node = start_node(tls_client_auth="required", **options)
+    arguments = [f"--port={node.node.server.port}", "--wait=60"]
+    for name in ("tls_cert", "tls_key"):
+        arguments += [f"--{name.replace('_', '-')}", options[name]]
+    run_check(arguments)
+    assert '"status": "ready"' in capsys.readouterr().out

@@ -1,0 +1,36 @@
+"""Requests wait in their threads until their conditions become true."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from counter.runtime.waiters import Waits
+from tests.helpers import DEADLINE_S, wait_until
+
+
+def test_only_a_wait_whose_condition_has_become_true_ends():
+    waits = Waits()
+    arrived = set()
+    with ThreadPoolExecutor() as pool:
+        first = pool.submit(waits.wait, lambda: 1 in arrived, DEADLINE_S)
+        second = pool.submit(waits.wait, lambda: 2 in arrived, DEADLINE_S)
+        wait_until(lambda: len(waits) == 2)
+        arrived.add(1)
+        waits.notify()
+        assert first.result(DEADLINE_S / 2)
+        assert len(waits) == 1
+        arrived.add(2)
+        waits.notify()
+        assert second.result(DEADLINE_S / 2)
+
+
+@pytest.mark.timeout(DEADLINE_S)
+def test_no_request_waits_after_the_node_has_stopped():
+    waits = Waits()
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(waits.wait, lambda: False, DEADLINE_S)
+        wait_until(lambda: len(waits) == 1)
+        waits.end()
+        assert not waiting.result(DEADLINE_S / 2)
+    assert not waits.wait(lambda: False, timeout_s=threading.TIMEOUT_MAX)
