@@ -56,7 +56,7 @@ def start_process():
 @pytest.fixture(autouse=True)
 def requests_wait_longer(monkeypatch):
     """Let requests such as ?acks=2 wait as long as wait_until(), for slow machines."""
-    monkeypatch.setattr("counter.api.parameters.TIMEOUT_DEFAULT_S", DEADLINE_S)
+    monkeypatch.setattr("counter.api.parameters.DEFAULT_TIMEOUT_S", DEADLINE_S)
 
 
 @pytest.fixture(autouse=True)

@@ -1,11 +1,11 @@
 """The values of the counters in the last hour, for the charts on the page."""
 
 from counter.cluster.view import Cluster
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 
 STEP_S = 10  # between two values
-VALUES_MAX = 360  # of a counter
-COUNTERS_MAX = 500  # all together take up to 7 MB
+MAX_VALUES = 360  # of a counter
+MAX_COUNTERS = 500  # all together take up to 7 MB
 
 
 class ChartValues:
@@ -16,7 +16,7 @@ class ChartValues:
     windows, because windows end.
     """
 
-    def __init__(self, counter: Counter, cluster: Cluster) -> None:
+    def __init__(self, counter: CounterStore, cluster: Cluster) -> None:
         self.values: dict[str, tuple[int, ...]] = {}
         self._counter = counter
         self._cluster = cluster
@@ -39,7 +39,7 @@ class ChartValues:
             if value != before.get(name, 0):  # then it belongs at the end
                 values[name] = values.pop(name, (before.get(name, 0),))
         self.values = {
-            name: (*values[name][1 - VALUES_MAX :], latest[name])
-            for name in list(values)[-COUNTERS_MAX:]
+            name: (*values[name][1 - MAX_VALUES :], latest[name])
+            for name in list(values)[-MAX_COUNTERS:]
             if name in latest  # a window may have ended
         }

@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 
 from counter.api import parameters
-from counter.api.handlers import JSON, NodeParts, format_json
+from counter.api.handlers import JSON, AppContext, format_json
 from counter.api.parameters import Query
 from counter.crdt.identifiers import Dot
 from counter.crdt.windows import parse_series
@@ -14,11 +14,11 @@ from counter.http.http1 import HttpError, Request, format_response_head, stoppin
 EVENT_INTERVAL_S = 0.1  # at least, between two events of a stream
 CHECK_INTERVAL_S = 1.0  # between two checks whether a window, the client or its token has gone
 COMMENT_INTERVAL_S = 15.0  # proxies close a stream that is silent for longer
-ADDRESSES_MAX = 5  # in one message
-LATEST_MAX = 7  # values of each counter in the history of all: those of the last minute
+MAX_ADDRESSES = 5  # in one message
+MAX_LATEST = 7  # values of each counter in the history of all: those of the last minute
 
 
-def read_count(node: NodeParts, _: Request, query: Query, name: str) -> bytes:
+def read_count(node: AppContext, _: Request, query: Query, name: str) -> bytes:
     """Return the value of a counter: GET /count/NAME."""
     last = parameters.parse_last(query, name)
     after = parameters.parse_after(query)
@@ -36,14 +36,14 @@ def read_count(node: NodeParts, _: Request, query: Query, name: str) -> bytes:
     return format_json(describe_counter(node, name, last) | asked)
 
 
-def wait_for_increments(node: NodeParts, dots: list[Dot], timeout_s: float) -> None:
+def wait_for_increments(node: AppContext, dots: list[Dot], timeout_s: float) -> None:
     """Wait until this node holds some increments.  Raises HttpError if one does not arrive."""
-    if not node.waits.wait(lambda: all(map(node.counter.holds, dots)), timeout_s):
+    if not node.waiters.wait(lambda: all(map(node.counter.has_applied, dots)), timeout_s):
         detail = "this node has not received that increment within the timeout"
         raise refuse_late(node, detail, cause="not-arrived")
 
 
-def ask_all_nodes(node: NodeParts, timeout_s: float, without_lost: bool) -> int:
+def ask_all_nodes(node: AppContext, timeout_s: float, without_lost: bool) -> int:
     """Get all increments that other nodes have counted until now.
 
     Returns the number of nodes.  Raises HttpError if some of them cannot be asked.
@@ -53,25 +53,25 @@ def ask_all_nodes(node: NodeParts, timeout_s: float, without_lost: bool) -> int:
         raise HttpError(503, detail, cause="not-ready")
     answers = node.cluster.ask_all(timeout_s, without_lost)
     if answers.lost:
-        addresses = ", ".join(answers.lost[:ADDRESSES_MAX])
+        addresses = ", ".join(answers.lost[:MAX_ADDRESSES])
         detail = f"peers are lost, such as {addresses}; fresh=active reads without them"
         raise refuse_late(node, detail, cause="peers-lost")
     if answers.late:
-        addresses = ", ".join(answers.late[:ADDRESSES_MAX])
+        addresses = ", ".join(answers.late[:MAX_ADDRESSES])
         raise refuse_late(
             node, f"peers did not answer in time, such as {addresses}", cause="peers-late"
         )
     return answers.nodes
 
 
-def refuse_late(node: NodeParts, detail: str, cause: str) -> HttpError:
+def refuse_late(node: AppContext, detail: str, cause: str) -> HttpError:
     """Return the answer to a request that has waited in vain."""
-    if node.waits.has_ended:
+    if node.waiters.is_closed:
         return stopping()
     return HttpError(504, detail, cause=cause)
 
 
-def describe_counter(node: NodeParts, name: str, last: int | None) -> dict[str, object]:
+def describe_counter(node: AppContext, name: str, last: int | None) -> dict[str, object]:
     """Return the fields about a counter.  For a series, `last` windows are described too."""
     now = node.now()
     if "@" not in name:
@@ -89,10 +89,10 @@ def describe_counter(node: NodeParts, name: str, last: int | None) -> dict[str, 
     return fields
 
 
-def list_counts(node: NodeParts, _: Request, query: Query, __: str) -> bytes:
+def list_counts(node: AppContext, _: Request, query: Query, __: str) -> bytes:
     """Return a page of counters, or the largest ones: GET /counts."""
     prefix = parameters.parse_prefix(query)
-    limit = parameters.parse_integer(query, "limit", parameters.COUNTS_MAX) or 100
+    limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or 100
     order = parameters.parse_choice(query, "order", ("name", "value"))
     next_name = None
     if order == "value":
@@ -109,15 +109,15 @@ def list_counts(node: NodeParts, _: Request, query: Query, __: str) -> bytes:
     return format_json({"counts": values, "next": next_name})
 
 
-def read_history(node: NodeParts, _: Request, __: Query, name: str) -> bytes:
+def read_history(node: AppContext, _: Request, __: Query, name: str) -> bytes:
     """Return the values of a counter in the last hour, and some of all: GET /history/NAME."""
     history = node.chart_values.values
-    latest = {other: values[-LATEST_MAX:] for other, values in history.items()}
+    latest = {other: values[-MAX_LATEST:] for other, values in history.items()}
     fields = {"values": history.get(name, ()), "sum": history.get("", ()), "latest": latest}
     return format_json(fields)
 
 
-def watch(node: NodeParts, request: Request, _: Query, name: str) -> Iterator[bytes]:
+def watch(node: AppContext, request: Request, _: Query, name: str) -> Iterator[bytes]:
     """Yield the value of a counter after each change, as server-sent events: GET /watch/NAME.
 
     Yields b"" when there is nothing to send, so that the server can check the connection.
@@ -130,7 +130,7 @@ def watch(node: NodeParts, request: Request, _: Query, name: str) -> Iterator[by
     sent_at = 0.0  # by time.monotonic()
     try:
         # The token file can change while the stream is open.
-        while not node.waits.has_ended and node.tokens.find_grant(request):
+        while not node.waiters.is_closed and node.tokens.find_grant(request):
             # Subscribe before reading the value, or a change between the two would be missed.
             node.counter.subscribe(changed.set)
             fields = describe_counter(node, name, last=None)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from counter.api import parameters
-from counter.api.handlers import NodeParts, format_json
+from counter.api.handlers import AppContext, format_json
 from counter.api.parameters import Query
 from counter.crdt.bounds import NO_BOUNDS
 from counter.crdt.errors import (
@@ -23,10 +23,10 @@ from counter.crdt.errors import (
     WindowEnded,
 )
 from counter.crdt.identifiers import format_increment_id
-from counter.crdt.store import Counted
+from counter.crdt.store import IncrementResult
 from counter.http.http1 import HttpError, Request, stopping
 
-ACKS_MAX = 999_999
+MAX_ACKS = 999_999
 JOIN_WAIT_S = 1.0  # a node that has just been started needs a moment to learn the time
 TIME_UNKNOWN = (
     "this node does not know the time, which keys and windows need: it has not joined yet, or"
@@ -46,7 +46,7 @@ class WaitOptions(NamedTuple):
     timeout_s: float
 
 
-def increment(node: NodeParts, request: Request, query: Query, name: str) -> bytes:
+def increment(node: AppContext, request: Request, query: Query, name: str) -> bytes:
     """Add an amount to a counter: POST /increment/NAME."""
     bounds = parameters.parse_bounds(query)
     amount = parameters.parse_amount(
@@ -63,7 +63,7 @@ def increment(node: NodeParts, request: Request, query: Query, name: str) -> byt
     return wait_and_answer(node, counted, options, name)
 
 
-def increment_many(node: NodeParts, request: Request, query: Query, _: str) -> bytes:
+def increment_many(node: AppContext, request: Request, query: Query, _: str) -> bytes:
     """Add amounts to several counters, to all of them or to none: POST /increments."""
     amounts = parameters.parse_batch(request.body)
     options = parse_wait_options(node, query)
@@ -73,7 +73,7 @@ def increment_many(node: NodeParts, request: Request, query: Query, _: str) -> b
     return wait_and_answer(node, counted, options)
 
 
-def reset(node: NodeParts, request: Request, query: Query, name: str) -> bytes:
+def reset(node: AppContext, request: Request, query: Query, name: str) -> bytes:
     """Set a counter to a new value: POST /reset/NAME, or DELETE /count/NAME for 0."""
     if "@" in name:
         raise HttpError(400, "a counter with windows cannot be reset; its windows expire")
@@ -87,10 +87,10 @@ def reset(node: NodeParts, request: Request, query: Query, name: str) -> bytes:
     return wait_and_answer(node, counted, options, name)
 
 
-def show_increment(node: NodeParts, _: Request, __: Query, increment_id: str) -> bytes:
+def show_increment(node: AppContext, _: Request, __: Query, increment_id: str) -> bytes:
     """Tell whether this node holds an increment: GET /increments/ID."""
     dot = parameters.parse_dot(increment_id)
-    if not node.counter.holds(dot):
+    if not node.counter.has_applied(dot):
         raise HttpError(404, "this node has not received that increment")
     return format_json({"id": format_increment_id(dot), "applied": True})
 
@@ -116,14 +116,14 @@ def explain(error: NotCounted) -> HttpError:
     return stopping()
 
 
-def check_request(node: NodeParts, request: Request, names: Iterable[str]) -> str | None:
+def check_request(node: AppContext, request: Request, names: Iterable[str]) -> str | None:
     """Check whether a client may change these counters now.
 
     Returns the idempotency key of the request, or None if it has no key.
     """
     key = parameters.parse_idempotency_key(request)
     needs_time = key is not None or "@" in "".join(names)
-    if needs_time and not node.waits.wait(lambda: node.cluster.knows_time, JOIN_WAIT_S):
+    if needs_time and not node.waiters.wait(lambda: node.cluster.knows_time, JOIN_WAIT_S):
         raise HttpError(503, TIME_UNKNOWN, cause="time-unknown")
     grant = node.tokens.require_grant(request)
     grant.check(names)
@@ -144,8 +144,8 @@ def check_age(key: str, now: float, window_s: float) -> None:
         raise HttpError(400, detail, cause="key-too-old")
 
 
-def parse_wait_options(node: NodeParts, query: Query) -> WaitOptions:
-    acks = parameters.parse_integer(query, "acks", ACKS_MAX)
+def parse_wait_options(node: AppContext, query: Query) -> WaitOptions:
+    acks = parameters.parse_integer(query, "acks", MAX_ACKS)
     durable = parameters.parse_choice(query, "durable", ("false", "true")) == "true"
     timeout_s = parameters.parse_timeout(query, ("acks", "durable"))
     if durable and (node.store is None or node.config.fsync == "never"):
@@ -154,7 +154,7 @@ def parse_wait_options(node: NodeParts, query: Query) -> WaitOptions:
 
 
 def wait_and_answer(
-    node: NodeParts, counted: Counted, options: WaitOptions, name: str | None = None
+    node: AppContext, counted: IncrementResult, options: WaitOptions, name: str | None = None
 ) -> bytes:
     """Wait for other nodes and for the disk, as the client wants it.  Returns the response.
 
@@ -180,6 +180,6 @@ def wait_and_answer(
         if acks < options.acks:
             status = 202
     headers = []
-    if counted.is_repetition:
+    if counted.is_replay:
         headers.append(("Idempotent-Replayed", "true"))
     return format_json(fields, status, headers)

@@ -10,15 +10,15 @@ from typing import Any
 
 from counter.crdt.bounds import NO_BOUNDS, Bounds
 from counter.crdt.identifiers import Dot, parse_increment_id
-from counter.crdt.validation import AMOUNT_MAX, BATCH_MAX, KEY_MAX
-from counter.crdt.windows import CONTROL_CHARACTERS, NAME_MAX, is_plain_name, parse_series
+from counter.crdt.validation import MAX_AMOUNT, MAX_BATCH, MAX_KEY
+from counter.crdt.windows import CONTROL_CHARACTERS, MAX_NAME, is_plain_name, parse_series
 from counter.http.http1 import HttpError, Request, decode_component, parse_query
 
 Query = Mapping[str, str]  # the parameters of a request, decoded
 
-TIMEOUT_DEFAULT_S = 5.0
-TIMEOUT_MAX_S = 60.0
-COUNTS_MAX = 1000  # counters in one answer
+DEFAULT_TIMEOUT_S = 5.0
+MAX_TIMEOUT_S = 60.0
+MAX_COUNTS = 1000  # counters in one answer
 DEFAULT_NAME = "default"  # the counter for paths without a name
 
 WRONG_AMOUNT = "{!r:.50} is not an integer from -(2**53-1) to 2**53-1"
@@ -26,8 +26,8 @@ WRONG_AMOUNT = "{!r:.50} is not an integer from -(2**53-1) to 2**53-1"
 AMOUNT = re.compile(r"-?(0|[1-9][0-9]{0,18})\Z", re.ASCII)
 POSITIVE_INTEGER = re.compile(r"[1-9][0-9]{0,5}\Z", re.ASCII)
 SECONDS = re.compile(r"[0-9]{1,5}(\.[0-9]{1,9})?\Z", re.ASCII)
-PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{NAME_MAX}}}")
-KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{KEY_MAX}}})\1\Z')  # perhaps in double quotes
+PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME}}}")
+KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY}}})\1\Z')  # perhaps in double quotes
 
 
 # Names of counters.
@@ -50,7 +50,7 @@ def check_name(name: str) -> None:
             raise HttpError(400, str(error)) from None
     elif not is_plain_name(name):
         detail = (
-            f"the name of a counter has 1 to {NAME_MAX} bytes of UTF-8, no @, no control"
+            f"the name of a counter has 1 to {MAX_NAME} bytes of UTF-8, no @, no control"
             " characters, and no part between slashes that is empty or . or .."
         )
         raise HttpError(400, detail)
@@ -60,7 +60,7 @@ def parse_prefix(query: Query) -> str:
     prefix = query.get("prefix", "")
     if not PREFIX.fullmatch(prefix):
         raise HttpError(
-            400, f"a prefix has at most {NAME_MAX} characters and no control characters"
+            400, f"a prefix has at most {MAX_NAME} characters and no control characters"
         )
     return prefix
 
@@ -115,7 +115,7 @@ def parse_bounds(query: Query) -> Bounds:
 
 
 def check_amount(amount: object, may_be_zero: bool) -> None:
-    if type(amount) is not int or abs(amount) > AMOUNT_MAX:
+    if type(amount) is not int or abs(amount) > MAX_AMOUNT:
         raise HttpError(400, WRONG_AMOUNT.format(amount))
     if amount == 0 and not may_be_zero:
         raise HttpError(400, "an amount of 0 is only possible together with min or max")
@@ -124,9 +124,9 @@ def check_amount(amount: object, may_be_zero: bool) -> None:
 def parse_batch(body: bytes) -> dict[str, int]:
     """Return the amounts of a batch as {name: amount}, from a JSON body."""
     amounts = parse_json_object(body)
-    if not 1 <= len(amounts) <= BATCH_MAX:
+    if not 1 <= len(amounts) <= MAX_BATCH:
         raise HttpError(
-            400, f"a batch has 1 to {BATCH_MAX:,} names, but this one has {len(amounts):,}"
+            400, f"a batch has 1 to {MAX_BATCH:,} names, but this one has {len(amounts):,}"
         )
     for name, amount in amounts.items():
         try:
@@ -229,11 +229,11 @@ def parse_timeout(query: Query, allowed_with: Sequence[str]) -> float:
     """
     text = query.get("timeout")
     if text is None:
-        return TIMEOUT_DEFAULT_S
+        return DEFAULT_TIMEOUT_S
     if query.keys().isdisjoint(allowed_with):
         raise HttpError(400, f"timeout needs {' or '.join(allowed_with)}")
-    if not SECONDS.match(text) or float(text) > TIMEOUT_MAX_S:
+    if not SECONDS.match(text) or float(text) > MAX_TIMEOUT_S:
         raise HttpError(
-            400, f"timeout must be a number of seconds from 0 to {TIMEOUT_MAX_S:.0f}"
+            400, f"timeout must be a number of seconds from 0 to {MAX_TIMEOUT_S:.0f}"
         )
     return float(text)

@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from counter.api import counts, increments, status
 from counter.api.access import check_host, create_cors_headers
-from counter.api.handlers import Handler, NodeParts
+from counter.api.handlers import AppContext, Handler
 from counter.api.metrics import show_metrics
 from counter.api.parameters import Query, parse_path_name
 from counter.cluster.channel import DIGEST_HEADER, SIGNATURE_HEADER
 from counter.cluster.channel import PATH as MESSAGE_PATH
-from counter.cluster.messages import BODY_MAX as MESSAGE_MAX
+from counter.cluster.messages import MAX_BODY_BYTES as MAX_MESSAGE
 from counter.cluster.messages import WrongSignature
 from counter.crdt.errors import NotCounted
 from counter.http.http1 import (
@@ -25,10 +25,10 @@ from counter.http.http1 import (
 )
 from counter.http.server import ReadBody, Response
 
-BODY_MAX = 64 * 1024  # bytes
+MAX_BODY_BYTES = 64 * 1024  # bytes
 
 
-def check_peer(node: NodeParts, request: Request) -> None:
+def check_peer(node: AppContext, request: Request) -> None:
     """Refuse a message that cannot come from another node, before its body is read."""
     if node.config.tls_ca and not request.has_certificate:
         raise HttpError(403, "a node needs a certificate from an authority in --tls-ca")
@@ -40,7 +40,7 @@ def check_peer(node: NodeParts, request: Request) -> None:
         raise HttpError(401, str(error)) from None
 
 
-def answer_peer(node: NodeParts, request: Request, _: Query, __: str) -> bytes:
+def answer_peer(node: AppContext, request: Request, _: Query, __: str) -> bytes:
     """Receive a message from another node, and return its answer."""
     signature = request.headers[SIGNATURE_HEADER]
     try:
@@ -55,7 +55,7 @@ class Route(NamedTuple):
 
     handler: Handler
     parameters: tuple[str, ...] = ()  # that the query may have
-    body_max: int = BODY_MAX
+    body_max: int = MAX_BODY_BYTES
 
 
 Routes = Mapping[str, Route]  # by method
@@ -84,7 +84,7 @@ PATHS: dict[str, Routes] = {
     "/metrics": {"GET": Route(show_metrics)},
     "/openapi.json": {"GET": Route(status.show_openapi)},
     "/": {"GET": Route(status.show_page)},
-    MESSAGE_PATH: {"POST": Route(answer_peer, body_max=MESSAGE_MAX)},
+    MESSAGE_PATH: {"POST": Route(answer_peer, body_max=MAX_MESSAGE)},
 }
 IMPORTANT_PATHS = {MESSAGE_PATH, "/healthz", "/readyz", "/metrics"}  # always served
 # The name of a counter may follow these.
@@ -116,7 +116,7 @@ def parse_path(path: str) -> Target:
     return Target("other")
 
 
-def answer_request(node: NodeParts, request: Request, read_body: ReadBody) -> Response:
+def answer_request(node: AppContext, request: Request, read_body: ReadBody) -> Response:
     """Answer a request, or raise HttpError.  This is the handler of the HTTP server."""
     started_at = perf_counter()
     target = parse_path(request.path)
@@ -141,7 +141,7 @@ def answer_request(node: NodeParts, request: Request, read_body: ReadBody) -> Re
 
 
 def call_handler(
-    node: NodeParts, request: Request, target: Target, read_body: ReadBody
+    node: AppContext, request: Request, target: Target, read_body: ReadBody
 ) -> Response:
     """Check the head of a request, read its body and call the handler of its route."""
     if request.is_extra and target.route not in IMPORTANT_PATHS:

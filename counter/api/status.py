@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from counter import __version__
-from counter.api.handlers import NodeParts, format_json
+from counter.api.handlers import AppContext, format_json
 from counter.api.metrics import count_unconfirmed
 from counter.api.parameters import Query, check_name
 from counter.cluster.peer import Peer
@@ -40,7 +40,7 @@ PAGE_HEADERS = [
 ]
 
 
-def show_peers(node: NodeParts, request: Request, query: Query, _: str) -> bytes:
+def show_peers(node: AppContext, request: Request, query: Query, _: str) -> bytes:
     """Describe this node and its peers, and perhaps a counter: GET /peers."""
     may_write = node.tokens.require_grant(request).may_write
     data = None
@@ -64,7 +64,7 @@ def show_peers(node: NodeParts, request: Request, query: Query, _: str) -> bytes
     return format_json(fields)
 
 
-def describe_peer(node: NodeParts, peer: Peer) -> dict[str, object]:
+def describe_peer(node: AppContext, peer: Peer) -> dict[str, object]:
     fields: dict[str, object] = {
         "id": peer.member.id,
         "address": peer.member.address,
@@ -80,7 +80,7 @@ def describe_peer(node: NodeParts, peer: Peer) -> dict[str, object]:
     return fields
 
 
-def forget_peer(node: NodeParts, request: Request, _: Query, id: str) -> bytes:
+def forget_peer(node: AppContext, request: Request, _: Query, id: str) -> bytes:
     """Treat a lost peer as one that has left: POST /peers/ID/forget."""
     node.tokens.require_grant(request).check([""])  # refuses a token with a prefix
     if not node.cluster.members.forget(id, time.monotonic()):
@@ -88,14 +88,14 @@ def forget_peer(node: NodeParts, request: Request, _: Query, id: str) -> bytes:
     return format_json({"id": id, "state": "left"})
 
 
-def check_health(_: NodeParts, *__: object) -> bytes:
+def check_health(_: AppContext, *__: object) -> bytes:
     """Tell that the process is running: GET /healthz."""
     return format_json({"status": "alive"})
 
 
-def check_readiness(node: NodeParts, *_: object) -> bytes:
+def check_readiness(node: AppContext, *_: object) -> bytes:
     """Tell whether the node has joined the cluster: GET /readyz."""
-    if node.waits.has_ended:
+    if node.waiters.is_closed:
         raise stopping()
     if node.cluster.joining.waits_for:
         addresses = ", ".join(node.cluster.joining.waits_for)
@@ -107,11 +107,11 @@ def check_readiness(node: NodeParts, *_: object) -> bytes:
     return format_json(fields)
 
 
-def show_openapi(_: NodeParts, *__: object) -> bytes:
+def show_openapi(_: AppContext, *__: object) -> bytes:
     """Return the description of this API: GET /openapi.json."""
     return format_response(200, OPENAPI)
 
 
-def show_page(_: NodeParts, *__: object) -> bytes:
+def show_page(_: AppContext, *__: object) -> bytes:
     """Return the web page of the node: GET /."""
     return format_response(200, PAGE, "text/html; charset=utf-8", PAGE_HEADERS)

@@ -19,12 +19,12 @@ from counter.runtime.config import Clock
 
 log = logging.getLogger("counter.clocks")
 
-DIFFERENCE_MAX_S = 60.0  # if the two clocks in the middle differ by more, the time is unknown
+MAX_DIFFERENCE_S = 60.0  # if the two clocks in the middle differ by more, the time is unknown
 READING_ERROR_S = 0.1  # two clocks that seem to differ by less may show the same time
-WALL_MIN = 1.7e9  # in 2023; a clock that shows an earlier time was never set
+MIN_WALL = 1.7e9  # in 2023; a clock that shows an earlier time was never set
 REMEMBER_S = 86_400.0  # the clock of a node that is gone
-TOLD_MAX = 200  # clocks in one message
-ROUND_TRIP_MAX_S = 10.0  # the error of a reading is at most half of its round trip
+MAX_TOLD = 200  # clocks in one message
+MAX_ROUND_TRIP_S = 10.0  # the error of a reading is at most half of its round trip
 
 
 class Reading(NamedTuple):
@@ -60,7 +60,7 @@ class ClusterTime:
         read_at = self.steady()
         # The other node has read its clock about half way between request and answer.
         difference_s = wall_s - (sent_at + read_at) / 2
-        if read_at - sent_at < ROUND_TRIP_MAX_S:  # this process was not suspended meanwhile
+        if read_at - sent_at < MAX_ROUND_TRIP_S:  # this process was not suspended meanwhile
             with self._lock:
                 self._readings.pop(address, None)  # the latest reading belongs at the end
                 self._readings[address] = Reading(difference_s, read_at)
@@ -71,7 +71,7 @@ class ClusterTime:
         """Return {address: (what its clock shows now, the age of the reading)}."""
         now = self.steady()
         with self._lock:
-            latest = list(self._readings.items())[-TOLD_MAX:]
+            latest = list(self._readings.items())[-MAX_TOLD:]
         return {
             address: (now + reading.difference_s, now - reading.read_at)
             for address, reading in latest
@@ -94,10 +94,10 @@ class ClusterTime:
                 if reading.read_at < now - REMEMBER_S:
                     del self._readings[address]
             differences = [reading.difference_s for reading in self._readings.values()]
-        possible = [other for other in [own, *differences] if now + other > WALL_MIN] or [own]
+        possible = [other for other in [own, *differences] if now + other > MIN_WALL] or [own]
         low = statistics.median_low(possible)
         high = statistics.median_high(possible)
-        is_known = now + low > WALL_MIN and high - low <= DIFFERENCE_MAX_S
+        is_known = now + low > MIN_WALL and high - low <= MAX_DIFFERENCE_S
         if is_known != self.is_known:
             log.warning("the clocks of the nodes agree: %s", is_known)
         self.is_known = is_known

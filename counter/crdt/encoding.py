@@ -8,7 +8,15 @@ Changes are tuples, so json.dumps() writes them as lists.  decode_change() reads
 
 from typing import Any
 
-from counter.crdt.changes import Batch, Cancellation, Change, Delta, Entry, KeyUse, Reset
+from counter.crdt.changes import (
+    Batch,
+    Cancellation,
+    Change,
+    Delta,
+    Entry,
+    IdempotencyRecord,
+    Reset,
+)
 from counter.crdt.validation import validate_change
 
 
@@ -39,9 +47,9 @@ def decode_delta(delta: Delta) -> Delta:
     )
 
 
-def decode_use(fields: Any) -> KeyUse:
+def decode_use(fields: Any) -> IdempotencyRecord:
     *others, batch, is_reset = fields
-    return KeyUse._make([*others, decode_batch(batch), is_reset])
+    return IdempotencyRecord._make([*others, decode_batch(batch), is_reset])
 
 
 def decode_entries(fields: Any) -> dict[str, Entry]:

@@ -22,16 +22,16 @@ from .changes import (
     Change,
     Delta,
     Entry,
-    KeyUse,
+    IdempotencyRecord,
     Reset,
-    Vector,
+    VersionVector,
 )
-from .identifiers import SEQUENCE_MAX, Dot, Replica
-from .keys import KeyUses
-from .replica import History, append_items
+from .identifiers import MAX_SEQUENCE, Dot, Replica
+from .keys import IdempotencyTable
+from .replica import ReplicaState, append_items
 from .table import CounterTable
 
-FORGOTTEN_MAX = 2_000  # keys at once
+MAX_FORGOTTEN = 2_000  # keys at once
 
 
 class State:
@@ -40,8 +40,8 @@ class State:
     def __init__(self) -> None:
         self.vector: dict[Replica, int] = {}  # the last sequence of each history
         self.counters = CounterTable()
-        self.keys = KeyUses()
-        self._histories: defaultdict[Replica, History] = defaultdict(History)
+        self.keys = IdempotencyTable()
+        self._histories: defaultdict[Replica, ReplicaState] = defaultdict(ReplicaState)
         self._incomplete: dict[Replica, Delta] = {}  # the pages so far, merged into one
         self.cancellations: dict[str, Cancellation] = {}  # by name; none is ever removed
         # Cancellations that have no effect yet, by the replica whose increments are missing.
@@ -50,11 +50,11 @@ class State:
     def copy_without(self, replica: Replica) -> "State":
         """Return a copy that lacks one history."""
         copy = State()
-        for change in self.changes_since({replica: SEQUENCE_MAX}):
+        for change in self.changes_since({replica: MAX_SEQUENCE}):
             copy.merge(change)
         return copy
 
-    def holds(self, dot: Dot) -> bool:
+    def has_applied(self, dot: Dot) -> bool:
         """Return whether this node has counted or received an increment."""
         replica, sequence = dot
         return self.vector.get(replica, 0) >= sequence
@@ -131,7 +131,7 @@ class State:
         self._apply_reset(replica, name, Reset(sequence, baselines))
         return sequence
 
-    def remember(self, use: KeyUse) -> None:
+    def remember(self, use: IdempotencyRecord) -> None:
         """Remember the use of a key, and cancel requests that are counted twice."""
         self._histories[use.replica].uses.append(use)
         for cancellation in self.keys.add(use):
@@ -139,14 +139,14 @@ class State:
 
     # Replication.
 
-    def changes_since(self, contents: Vector) -> list[Change]:
+    def changes_since(self, contents: VersionVector) -> list[Change]:
         """Return the changes that a node with these contents is missing."""
         cancellations = self.cancellations.items()
         missing = [change for name, change in cancellations if name not in contents]
         held = {replica: contents.get(replica, 0) for replica in self.vector}
-        return [*missing, *self.deltas_after(held, SEQUENCE_MAX)]
+        return [*missing, *self.deltas_after(held, MAX_SEQUENCE)]
 
-    def deltas_after(self, held: Vector, limit: int) -> list[Delta]:
+    def deltas_after(self, held: VersionVector, limit: int) -> list[Delta]:
         """Return the changes after these sequences, up to about `limit` items."""
         deltas = []
         # All nodes use the same order, so all pages of one history arrive before those of the
@@ -239,7 +239,7 @@ class State:
     def _apply_cancellation(self, cancellation: Cancellation) -> None:
         """Subtract a cancelled batch, or wait until both dots are held."""
         for dot in (cancellation.cancelled, cancellation.kept):
-            if not self.holds(dot):
+            if not self.has_applied(dot):
                 replica, _ = dot
                 self._waiting[replica].append(cancellation)
                 return
@@ -282,7 +282,7 @@ class State:
             history.baselines.pop(name, None)
         return True
 
-    def forget_keys(self, before: float, confirmed: Vector) -> bool:
+    def forget_keys(self, before: float, confirmed: VersionVector) -> bool:
         """Forget some uses of keys, of one history, that expired before a given time.
 
         Uses are only forgotten if the vector `confirmed` contains their dots.  Returns whether
@@ -293,7 +293,7 @@ class State:
             count = 0
             for oldest in history.uses:
                 is_needed = oldest.expires_at >= before or oldest.sequence > through
-                if is_needed or count == FORGOTTEN_MAX:
+                if is_needed or count == MAX_FORGOTTEN:
                     break
                 self.keys.remove(oldest)
                 count += 1

@@ -14,8 +14,8 @@ from http.client import responses as phrases
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
-LINE_MAX = 8 * 1024  # bytes of a request line, with its end
-HEAD_MAX = 32 * 1024  # bytes of a request line and its headers
+MAX_LINE = 8 * 1024  # bytes of a request line, with its end
+MAX_HEAD = 32 * 1024  # bytes of a request line and its headers
 
 # RFC 9110 section 5.6.2: the characters of a method or a header name.
 TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
@@ -116,7 +116,7 @@ def parse_head(data: bytes | bytearray) -> Head | None:
     if is_incomplete(data):
         return None
     match = HEAD.match(data)
-    if match is None or match.start("headers") > LINE_MAX or match.end() > HEAD_MAX:
+    if match is None or match.start("headers") > MAX_LINE or match.end() > MAX_HEAD:
         raise explain(data)
 
     method, target, minor_version, lines = match.groups()
@@ -193,11 +193,11 @@ def is_incomplete(data: bytes | bytearray) -> bool:
     byte could keep the processor busy.
     """
     _, line_end, last_line = data.rpartition(b"\r\n")
-    if b"\r\n\r\n" in data or b"\n" in last_line or len(data) > HEAD_MAX:
+    if b"\r\n\r\n" in data or b"\n" in last_line or len(data) > MAX_HEAD:
         return False
     if line_end:
         return re.match(REQUEST_LINE + rb"1\.[01]\r\n", data) is not None
-    return len(data) < LINE_MAX and (data[0] > 0x20 or data == b"\r")
+    return len(data) < MAX_LINE and (data[0] > 0x20 or data == b"\r")
 
 
 def explain(data: bytes | bytearray) -> HttpError:
@@ -205,10 +205,10 @@ def explain(data: bytes | bytearray) -> HttpError:
     line, _, _ = data.partition(b"\r\n")
     if data.startswith(b"\x16"):
         return HttpError(400, "this port speaks plain HTTP, not TLS: use http://")
-    if len(line) + 2 > LINE_MAX:
-        return HttpError(414, f"send at most {LINE_MAX} bytes of request line")
-    if len(data) > HEAD_MAX:
-        return HttpError(431, f"send at most {HEAD_MAX} bytes of headers")
+    if len(line) + 2 > MAX_LINE:
+        return HttpError(414, f"send at most {MAX_LINE} bytes of request line")
+    if len(data) > MAX_HEAD:
+        return HttpError(431, f"send at most {MAX_HEAD} bytes of headers")
     if re.match(REQUEST_LINE + rb"[02-9]", data):
         return HttpError(505, "this server speaks HTTP/1.1 and HTTP/1.0")
     return HttpError(

@@ -11,11 +11,11 @@ import threading
 import time
 from typing import NamedTuple
 
-from counter.crdt.changes import Vector
+from counter.crdt.changes import VersionVector
 from counter.crdt.identifiers import Dot
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 from counter.runtime.config import Config
-from counter.runtime.waiters import Waits
+from counter.runtime.waiters import Waiters
 from counter.storage.datafile import DataFile, DataFileError, lock_file
 
 log = logging.getLogger("counter.store")
@@ -34,17 +34,17 @@ class Status(NamedTuple):
     error: str | None  # of the latest transaction
 
 
-class Store:
+class DataWriter:
     """Load a counter from its data file, and save its changes there.
 
     Raises DataFileError, OSError or sqlite3.Error if the file cannot be used at the start.
     If it fails later, the node continues without it, and the store tries again.
     """
 
-    def __init__(self, config: Config, counter: Counter, waits: Waits) -> None:
+    def __init__(self, config: Config, counter: CounterStore, waiters: Waiters) -> None:
         self._config = config
         self._counter = counter
-        self._waits = waits
+        self._waiters = waiters
         self._thread = threading.Thread(target=self._run, name="store", daemon=True)
         self._is_stopping = False
         self._has_changed = threading.Event()  # the counter has changes that are not saved
@@ -53,7 +53,7 @@ class Store:
         self._open()
         # Only the thread writes these attributes.  Others may read them without a lock, as
         # vectors are replaced and never changed.
-        self._saved: Vector = self.file.vector
+        self._saved: VersionVector = self.file.vector
         self._error: str | None = None  # of the latest transaction
         self._lag_since = time.monotonic()
 
@@ -93,7 +93,7 @@ class Store:
 
         if not is_done():
             self._is_urgent.set()
-            self._waits.wait(is_done, timeout_s)
+            self._waiters.wait(is_done, timeout_s)
         return self._saved.get(replica, 0) >= sequence
 
     def status(self) -> Status:
@@ -162,7 +162,7 @@ class Store:
         self._saved = self.file.vector
         self._error = None
         self._lag_since = began
-        self._waits.notify()
+        self._waiters.notify()
 
     def _fail(self, error: str) -> None:
         """Close the file.  Only the first of several errors in a row is logged."""
@@ -172,4 +172,4 @@ class Store:
             log.error("data file failing: file=%s error=%s", self._config.data, error)
         self._saved = {}
         self._error = error
-        self._waits.notify()
+        self._waiters.notify()

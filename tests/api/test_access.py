@@ -25,7 +25,12 @@ def test_a_node_on_loopback_answers_only_by_its_own_names(node, host, status):
 def test_a_node_answers_by_the_names_that_it_is_given(start_node):
     """They are in --allow-host and in --advertise."""
     node = start_node(allow_host=("counter.example",), advertise="box1.example:8080")
-    for host in ("counter.example", "Counter.Example:80", "box1.example:8080", "localhost"):
+    for host in (
+        "counter.example",
+        "Counter.Example:80",
+        "box1.example:8080",
+        "localhost",
+    ):
         assert node.get("/count", headers={"Host": host}).status_code == 200
     assert node.get("/count", headers={"Host": "other.example"}).status_code == 421
     node = start_node(allow_host=("*",))

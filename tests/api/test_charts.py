@@ -6,7 +6,7 @@ import pytest
 
 from counter.api import charts
 from counter.api.charts import STEP_S, ChartValues
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 from tests.helpers import wait_until
 
 
@@ -15,7 +15,7 @@ class Recording:
 
     def __init__(self, waits_for=()):
         self.now = 1e9
-        self.counter = Counter()
+        self.counter = CounterStore()
         time = SimpleNamespace(now=lambda: self.now)
         self.joining = SimpleNamespace(waits_for=list(waits_for))
         cluster = SimpleNamespace(time=time, joining=self.joining)
@@ -75,8 +75,8 @@ def test_counts_that_a_new_node_receives_are_no_changes():
 
 
 def test_the_counters_that_changed_last_have_a_history(recording, monkeypatch):
-    monkeypatch.setattr(charts, "COUNTERS_MAX", 5)
-    monkeypatch.setattr(charts, "VALUES_MAX", 8)
+    monkeypatch.setattr(charts, "MAX_COUNTERS", 5)
+    monkeypatch.setattr(charts, "MAX_VALUES", 8)
     for number in range(5):
         recording.counter.increment(f"counter-{number}", 1, recording.now)
     recording.count(visits=1)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.helpers import NOW, connect, get_problem, wait_until
 
-AMOUNT_MAX = 2**53 - 1
+MAX_AMOUNT = 2**53 - 1
 
 
 # One counter.
@@ -15,8 +15,8 @@ AMOUNT_MAX = 2**53 - 1
 
 def test_values_have_no_limit(node):
     for _ in range(2**12):
-        node.node.counter.increment("visits", AMOUNT_MAX, NOW)
-    assert node.count("visits") == 2**12 * AMOUNT_MAX
+        node.node.counter.increment("visits", MAX_AMOUNT, NOW)
+    assert node.count("visits") == 2**12 * MAX_AMOUNT
 
 
 def test_an_increment_beyond_the_bounds_of_the_request_is_refused(node):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.cluster.clocks import DIFFERENCE_MAX_S, REMEMBER_S, ClusterTime
+from counter.cluster.clocks import MAX_DIFFERENCE_S, REMEMBER_S, ClusterTime
 from tests.simulation.network import PLACES
 
 
@@ -67,9 +67,9 @@ def test_a_clock_does_not_count_if_the_process_was_suspended_before_the_answer(c
 
 
 def test_two_clocks_that_differ_too_much_tell_no_time(time):
-    time.record("h1:1", 2e9 + DIFFERENCE_MAX_S, sent_at=1000)
+    time.record("h1:1", 2e9 + MAX_DIFFERENCE_S, sent_at=1000)
     assert time.is_known
-    time.record("h1:1", 2e9 + DIFFERENCE_MAX_S + 1, sent_at=1000)
+    time.record("h1:1", 2e9 + MAX_DIFFERENCE_S + 1, sent_at=1000)
     assert not time.is_known
     time.record("h2:1", 2e9, sent_at=1000)
     assert time.is_known

@@ -7,7 +7,7 @@ import pytest
 from counter.cluster import members as members_module
 from counter.cluster.members import Members
 from counter.cluster.messages import ALIVE, ENDED, LEFT, SUSPECT, Member, Message
-from counter.crdt.identifiers import SEQUENCE_MAX, new_replica
+from counter.crdt.identifiers import MAX_SEQUENCE, new_replica
 from counter.runtime.config import Config
 
 A = "aaaaaaaa-0000-8000"
@@ -125,7 +125,7 @@ def test_a_peer_whose_process_has_ended_is_lost_at_once_and_forgotten_after_a_da
 
 def test_a_change_travels_with_a_limited_number_of_messages(members, monkeypatch):
     """The newest changes come first."""
-    monkeypatch.setattr(members_module, "RUMORS_MAX", 1)
+    monkeypatch.setattr(members_module, "MAX_RUMORS", 1)
     assert members.take_rumors("") == [PEER]
     new = Member(B, "h3:1")
     hear(members, new)
@@ -137,7 +137,7 @@ def test_a_change_travels_with_a_limited_number_of_messages(members, monkeypatch
 
 
 def test_peers_that_never_sent_a_message_make_room_for_others(members, monkeypatch):
-    monkeypatch.setattr(members_module, "PEERS_MAX", 10)
+    monkeypatch.setattr(members_module, "MAX_PEERS", 10)
     rng = random.Random(1)
     hear(members, *[Member(new_replica(rng.getrandbits), "h3:1") for _ in range(20)])
     hear(members, sender=Member(B, "h4:1"))
@@ -145,12 +145,12 @@ def test_peers_that_never_sent_a_message_make_room_for_others(members, monkeypat
 
 
 def test_a_liar_neither_ends_a_node_nor_fills_its_memory(monkeypatch):
-    monkeypatch.setattr(members_module, "PEERS_MAX", 100)
+    monkeypatch.setattr(members_module, "MAX_PEERS", 100)
     rng = random.Random(1)
     members = Members(Config(), "h:1", rng)
     former_id = members.own.id
     liar = Member(B, "h:2")
-    hear(members, Member(former_id, "h:1", SEQUENCE_MAX, SUSPECT), sender=liar)
+    hear(members, Member(former_id, "h:1", MAX_SEQUENCE, SUSPECT), sender=liar)
     assert members.own.id != former_id
     assert members.own.incarnation == 0
 

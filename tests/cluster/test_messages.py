@@ -8,7 +8,7 @@ import pytest
 
 from counter.cluster.decoding import decode
 from counter.cluster.messages import (
-    BODY_MAX,
+    MAX_BODY_BYTES,
     Member,
     Message,
     Nonces,
@@ -18,7 +18,7 @@ from counter.cluster.messages import (
     hash_body,
 )
 from counter.crdt.encoding import decode_change
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 from counter.runtime.config import Config
 from counter_server import Node
 from tests.helpers import ALL, NOW, list_values, send_changes
@@ -34,8 +34,8 @@ STRANGE_VALUES += [True, 0, 5, 2**62 - 1, "", "a", "h:1", A, B, C, [], {}, {C: 5
 
 def make_message():
     """Return a message that has a value for every field."""
-    counter = Counter(new_replica=lambda: A)
-    other = Counter(new_replica=lambda: B)
+    counter = CounterStore(new_replica=lambda: A)
+    other = CounterStore(new_replica=lambda: B)
     for node in (counter, other):
         node.increment_many({"a": 1, "w@1h": 2}, NOW, "key")
     counter.reset("a", 3, NOW)
@@ -99,7 +99,7 @@ def test_strange_messages_are_refused_or_do_no_harm(step):
         for _ in range(2):
             body = json.dumps(fields).encode()
             _, answer = node.replicator.receive(signer.sign(hash_body(body)), body)
-            assert len(answer) < BODY_MAX
+            assert len(answer) < MAX_BODY_BYTES
             assert encode(decode(answer)) == answer
             fields = {**fields, "nonce": json.loads(answer)["nonce"]}
         return json.loads(answer)
@@ -121,12 +121,12 @@ def test_the_next_node_accepts_whatever_a_node_has_merged(step):
     changes = json.loads(encode(make_message()))["changes"]
     variants = itertools.chain.from_iterable(map(vary, changes))
     for variant in itertools.islice(variants, 0, None, step):
-        counter = Counter()
+        counter = CounterStore()
         for change in (variant, *changes):
             with contextlib.suppress(ValueError):
                 counter.merge(decode_change(change))
         for limit in (ALL, 2):
-            peer = Counter()
+            peer = CounterStore()
             send_changes(counter, peer, limit)
             assert peer.contents() == counter.contents()
             assert list_values(peer) == list_values(counter)

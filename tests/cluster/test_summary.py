@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from counter.cluster.messages import BODY_MAX
+from counter.cluster.messages import MAX_BODY_BYTES
 from counter.cluster.summary import compare, summarize
 from counter.crdt.identifiers import new_replica
 
@@ -41,7 +41,7 @@ def test_all_differences_are_found(only_one, only_other, both):
     different = {id for id in one.keys() | other.keys() if one.get(id) != other.get(id)}
     found, lengths = find_differences(one, other)
     assert found == different
-    assert max(lengths) < BODY_MAX / 2
+    assert max(lengths) < MAX_BODY_BYTES / 2
 
 
 def test_one_difference_among_many_costs_little():

@@ -8,8 +8,8 @@ import pytest
 from counter.crdt.bounds import Bounds
 from counter.crdt.changes import Delta
 from counter.crdt.errors import KeyReused, Stopped, TooManyKeys, WindowEnded
-from counter.crdt.identifiers import SEQUENCE_MAX, format_increment_id
-from counter.crdt.store import MARGIN_S, Counter
+from counter.crdt.identifiers import MAX_SEQUENCE, format_increment_id
+from counter.crdt.store import MARGIN_S, CounterStore
 from counter.crdt.windows import parse_series
 from tests.helpers import ALL, NOW, list_values, send_changes
 
@@ -19,13 +19,13 @@ REPLICA = "33333333-0000-8000"
 
 def create_pair():
     """Return two counters.  The replica of the first one is smaller."""
-    first = Counter(new_replica=lambda: "11111111-0000-8000")
-    second = Counter(new_replica=lambda: "22222222-0000-8000")
+    first = CounterStore(new_replica=lambda: "11111111-0000-8000")
+    second = CounterStore(new_replica=lambda: "22222222-0000-8000")
     return first, second
 
 
 def test_repetition_is_answered_although_it_would_be_beyond_the_bounds():
-    counter = Counter()
+    counter = CounterStore()
     for _ in range(2):
         counted = counter.increment_many({"a": 10}, NOW, "key", Bounds(most=10))
         assert counted.values == {"a": 10}
@@ -42,7 +42,7 @@ def test_smaller_dot_is_kept():
     assert counter.deltas_after({cancellation: 0}, ALL) == []  # a peer may ask for it
     assert cancellation not in counter.vector()
 
-    third = Counter()
+    third = CounterStore()
     send_changes(counter, third, limit=1)
     send_changes(counter, peer)
     for node in (counter, peer, third):
@@ -52,21 +52,21 @@ def test_smaller_dot_is_kept():
 
 def test_a_key_has_the_window_of_the_node_that_counted_it():
     """So nodes with different windows agree, and a longer one changes no earlier counts."""
-    counter = Counter(key_window_s=10)
-    peer = Counter(key_window_s=HOUR)
+    counter = CounterStore(key_window_s=10)
+    peer = CounterStore(key_window_s=HOUR)
     for now in (NOW, NOW + 20):
         counter.increment_many({"a": 1}, now, "key")
         send_changes(counter, peer)
     assert counter.value("a", NOW) == peer.value("a", NOW) == 2
-    assert peer.increment_many({"a": 1}, NOW + 30, "key").is_repetition
-    assert not peer.increment_many({"a": 1}, NOW + 31, "key").is_repetition
+    assert peer.increment_many({"a": 1}, NOW + 30, "key").is_replay
+    assert not peer.increment_many({"a": 1}, NOW + 31, "key").is_replay
 
 
 def test_a_batch_may_name_a_counter_twice():
     """Two names may mean the same windows, such as v@60m and v@1h."""
-    counter = Counter()
+    counter = CounterStore()
     counter.increment_many({"v@60m": 1, "v@1h": 2}, NOW, "key")
-    assert counter.increment_many({"v@1h": 2, "v@60m": 1}, NOW, "key").is_repetition
+    assert counter.increment_many({"v@1h": 2, "v@60m": 1}, NOW, "key").is_replay
     with pytest.raises(KeyReused):
         counter.increment_many({"v@60m": 2, "v@1h": 2}, NOW, "key")
 
@@ -76,7 +76,7 @@ def test_number_of_keys_is_limited():
 
     A batch needs as many keys as it has counters, because it takes more memory.
     """
-    counter = Counter(max_keys=3)
+    counter = CounterStore(max_keys=3)
     counter.increment_many({"a": 1, "b": 1}, NOW, "first")
     with pytest.raises(TooManyKeys):
         counter.increment_many({"a": 1, "b": 1}, NOW + HOUR, "second")
@@ -87,18 +87,18 @@ def test_number_of_keys_is_limited():
 
 
 def test_key_is_forgotten_after_two_windows_if_all_peers_hold_it():
-    counter = Counter()
+    counter = CounterStore()
     replica, sequence = counter.increment_many({"a": 1}, NOW, "key").dot
     confirmed = {replica: sequence}
     counter.expire(NOW + 2 * HOUR + 1, {})
     counter.expire(NOW + 2 * HOUR - 1, confirmed)
-    assert counter.increment_many({"a": 1}, NOW, "key").is_repetition
+    assert counter.increment_many({"a": 1}, NOW, "key").is_replay
     counter.expire(NOW + 2 * HOUR + 1, confirmed)
-    assert not counter.increment_many({"a": 1}, NOW, "key").is_repetition
+    assert not counter.increment_many({"a": 1}, NOW, "key").is_replay
 
 
 def test_windows_are_removed_a_margin_after_their_end():
-    counter = Counter()
+    counter = CounterStore()
     start = 1000 * HOUR
     expiry = start + 3 * HOUR
     counter.increment("w@1h:2", 1, start)
@@ -150,7 +150,7 @@ def test_a_page_must_not_be_older_than_the_pages_before_it():
         counter.increment(f"c{number}", 1, NOW)
     send_changes(counter, older)
     counter.increment("c0", 1, NOW)
-    peer = Counter()
+    peer = CounterStore()
     (page,) = counter.deltas_after({counter.replica: 0}, limit=5)
     assert "c0" not in page.entries
     assert not peer.merge(page)
@@ -171,7 +171,7 @@ def test_replica_is_continued_by_a_new_node():
 
     peer.increment("b", 1, NOW)  # otherwise the peer would keep the spare for itself
     peer.take_over(spares)
-    joining = Counter()
+    joining = CounterStore()
     joining.take_over(peer.hand_over())
     send_changes(peer, joining)
     dot = joining.increment("a", 1, NOW).dot
@@ -210,7 +210,7 @@ def test_erased_counters_are_not_listed():
 
 def test_counter_tells_what_it_has_forgotten():
     """A data file forgets the same windows and keys."""
-    counter = Counter(key_window_s=100)
+    counter = CounterStore(key_window_s=100)
     counter.increment_many({"a@1s:1": 1}, NOW, key="old")
     counter.increment_many({"a": 1}, NOW + 150, key="new")
     assert counter.sizes()["windows"] == 1
@@ -224,14 +224,14 @@ def test_no_other_node_writes_to_the_replica_of_a_counter():
     """Its next sequence would be too large for all peers, and for its data file."""
     counter, peer = create_pair()
     replica, _ = counter.increment("a", 1, NOW).dot
-    forged = Delta(replica, 0, SEQUENCE_MAX, SEQUENCE_MAX, {}, uses=[], resets={})
+    forged = Delta(replica, 0, MAX_SEQUENCE, MAX_SEQUENCE, {}, uses=[], resets={})
     assert not counter.merge(forged)
     counter.increment("a", 1, NOW)
     send_changes(counter, peer)
     assert list_values(peer) == {"a": 2}
 
 
-@pytest.mark.parametrize("through", [0, SEQUENCE_MAX])
+@pytest.mark.parametrize("through", [0, MAX_SEQUENCE])
 def test_a_spare_that_cannot_be_continued_is_ignored(through):
     counter, peer = create_pair()
     if through > 0:
@@ -260,7 +260,7 @@ def test_callback_is_called_once_after_the_next_change():
 
 
 def test_callback_can_be_removed():
-    counter = Counter()
+    counter = CounterStore()
     callback = Mock()
     counter.subscribe(callback)
     counter.unsubscribe(callback)
@@ -270,8 +270,8 @@ def test_callback_can_be_removed():
 
 def test_threads_can_count_at_the_same_time():
     """No increment gets lost, and a peer never receives half of a batch."""
-    counter = Counter()
-    peer = Counter()
+    counter = CounterStore()
+    peer = CounterStore()
 
     def count():
         for _ in range(2000):

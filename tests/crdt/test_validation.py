@@ -3,7 +3,7 @@
 import pytest
 
 from counter.crdt.changes import Cancellation, Delta, Reset
-from counter.crdt.validation import AMOUNT_MAX, validate_change
+from counter.crdt.validation import MAX_AMOUNT, validate_change
 
 A = "aaaaaaaa-0000-8000"
 B = "bbbbbbbb-0000-8000"
@@ -19,7 +19,7 @@ IMPOSSIBLE = {
     "the entries are not in order": create_delta(end=2, entries={"b": (2, 1), "a": (1, 1)}),
     "an entry is a list": create_delta(entries={"a": [1, 1]}),
     "a reset has no name": create_delta()._replace(resets={"": Reset(1, {})}),
-    "the total is too large": create_delta(entries={"a": (1, AMOUNT_MAX + 1)}),
+    "the total is too large": create_delta(entries={"a": (1, MAX_AMOUNT + 1)}),
     "the range is empty": create_delta(after=2, end=2),
     "a window is not in its normal form": create_delta(entries={"w@60m:60/5": (1, 1)}),
 }

@@ -10,10 +10,10 @@ import h11
 import pytest
 
 from counter.http import http1
-from counter.http.http1 import HEAD_MAX, HttpError
+from counter.http.http1 import MAX_HEAD, HttpError
 from counter.http.reader import RequestReader
 
-BODY_MAX = 10_000
+MAX_BODY_BYTES = 10_000
 
 HOST = b"Host: a\r\n"
 GET = b"GET / HTTP/1.1\r\n" + HOST
@@ -59,8 +59,8 @@ BAD = {
     GET + b"Expect: tea\r\n\r\n": 417,
     b"GET /" + b"a" * 9000: 414,
     b"GET /" + b"a" * 9000 + b" HTTP/1.1\r\nHost: a\r\n\r\n": 414,
-    b"GET / HTTP/1.1\r\nX: " + b"a" * HEAD_MAX: 431,
-    b"GET / HTTP/1.1\r\nX: " + b"a" * HEAD_MAX + b"\r\n\r\n": 431,
+    b"GET / HTTP/1.1\r\nX: " + b"a" * MAX_HEAD: 431,
+    b"GET / HTTP/1.1\r\nX: " + b"a" * MAX_HEAD + b"\r\n\r\n": 431,
     POST + b"Content-Length: 5\r\n\r\nhell": 400,
     CHUNKED + b"5\r\nhello\r\n": 400,
     CHUNKED + b"5\n": 400,
@@ -70,9 +70,9 @@ BAD = {
     CHUNKED + b"5\r\nhello!\r\n": 400,
     CHUNKED + b"0\r\nA : b\r\n": 400,
     CHUNKED + b"2711\r\n": 413,
-    CHUNKED + b"1\r\na\r\n" * BODY_MAX: 413,
-    CHUNKED + b"1;" + b"a" * BODY_MAX: 413,
-    CHUNKED + b"0\r\n" + b"A: b\r\n" * BODY_MAX: 413,
+    CHUNKED + b"1\r\na\r\n" * MAX_BODY_BYTES: 413,
+    CHUNKED + b"1;" + b"a" * MAX_BODY_BYTES: 413,
+    CHUNKED + b"0\r\n" + b"A: b\r\n" * MAX_BODY_BYTES: 413,
 }
 
 
@@ -94,7 +94,7 @@ def read(data, step):
     try:
         while (request := reader.read_head()) is not None:
             target = f"{request.path}?{request.query}".removesuffix("?")
-            requests.append((request.method, target, reader.read_body(BODY_MAX)))
+            requests.append((request.method, target, reader.read_body(MAX_BODY_BYTES)))
     except HttpError as error:
         return requests, error.status
     return requests, None
@@ -135,8 +135,8 @@ def test_an_empty_line_after_a_body_leaves_the_connection_idle():
 def test_no_head_takes_long_to_parse(monkeypatch, start, filler):
     """Regular expressions can take minutes if two parts of them match the same text."""
     size = 2**20
-    monkeypatch.setattr(http1, "LINE_MAX", size)
-    monkeypatch.setattr(http1, "HEAD_MAX", size)
+    monkeypatch.setattr(http1, "MAX_LINE", size)
+    monkeypatch.setattr(http1, "MAX_HEAD", size)
     head = start + filler * ((size - 100) // len(filler))
     for end in (b"", b"\1\r\n\r\n", b"\r\n\r\n"):
         with contextlib.suppress(HttpError):

@@ -5,32 +5,32 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from counter.runtime.waiters import Waits
+from counter.runtime.waiters import Waiters
 from tests.helpers import DEADLINE_S, wait_until
 
 
 def test_only_a_wait_whose_condition_has_become_true_ends():
-    waits = Waits()
+    waiters = Waiters()
     arrived = set()
     with ThreadPoolExecutor() as pool:
-        first = pool.submit(waits.wait, lambda: 1 in arrived, DEADLINE_S)
-        second = pool.submit(waits.wait, lambda: 2 in arrived, DEADLINE_S)
-        wait_until(lambda: len(waits) == 2)
+        first = pool.submit(waiters.wait, lambda: 1 in arrived, DEADLINE_S)
+        second = pool.submit(waiters.wait, lambda: 2 in arrived, DEADLINE_S)
+        wait_until(lambda: len(waiters) == 2)
         arrived.add(1)
-        waits.notify()
+        waiters.notify()
         assert first.result(DEADLINE_S / 2)
-        assert len(waits) == 1
+        assert len(waiters) == 1
         arrived.add(2)
-        waits.notify()
+        waiters.notify()
         assert second.result(DEADLINE_S / 2)
 
 
 @pytest.mark.timeout(DEADLINE_S)
 def test_no_request_waits_after_the_node_has_stopped():
-    waits = Waits()
+    waiters = Waiters()
     with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(waits.wait, lambda: False, DEADLINE_S)
-        wait_until(lambda: len(waits) == 1)
-        waits.end()
+        waiting = pool.submit(waiters.wait, lambda: False, DEADLINE_S)
+        wait_until(lambda: len(waiters) == 1)
+        waiters.end()
         assert not waiting.result(DEADLINE_S / 2)
-    assert not waits.wait(lambda: False, timeout_s=threading.TIMEOUT_MAX)
+    assert not waiters.wait(lambda: False, timeout_s=threading.TIMEOUT_MAX)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from counter.crdt.changes import Change, Delta
 from counter.crdt.errors import NotCounted
 from counter.crdt.identifiers import Dot
-from counter.crdt.store import Counted
+from counter.crdt.store import IncrementResult
 from counter.crdt.windows import parse_series, resolve_name
 from tests.simulation.network import Node
 
@@ -70,7 +70,7 @@ class Clients:
             counted = count(node, request)
         except NotCounted:
             return
-        if counted.is_repetition:
+        if counted.is_replay:
             assert counted.dot in request.dots, "a request was taken for another"
             return
         if request.is_reset:
@@ -143,7 +143,7 @@ class Clients:
         if node not in self.latest:
             return
         dot, counted_at = self.latest[node]
-        holders = {other.members.own.id for other in others if other.counter.holds(dot)}
+        holders = {other.members.own.id for other in others if other.counter.has_applied(dot)}
         for peer in node.members.active():
             if peer.has(dot, counted_at):
                 assert peer.member.id in holders, "an increment was not acknowledged"
@@ -166,7 +166,7 @@ class Clients:
         return repetitions
 
 
-def count(node: Node, request: Request) -> Counted:
+def count(node: Node, request: Request) -> IncrementResult:
     """Call the method of the counter that the API would call for a request."""
     counter = node.counter
     now = node.now()

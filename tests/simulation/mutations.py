@@ -95,7 +95,7 @@ BREAKS = {
         CLOCKS, "REMEMBER_S = 86_400.0", "REMEMBER_S = 20.0"
     ),
     "nobody knows the time if the two clocks in the middle differ": Break(
-        CLOCKS, "<= DIFFERENCE_MAX_S", "< 1e99"
+        CLOCKS, "<= MAX_DIFFERENCE_S", "< 1e99"
     ),
     "a node that has not joined yet does not know the time": Break(
         REPLICATION, "self.joining.is_ready and self.time.is_known", "self.time.is_known"

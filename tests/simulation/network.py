@@ -33,9 +33,9 @@ from counter.cluster.members import Members
 from counter.cluster.messages import Message, encode
 from counter.crdt.changes import Change
 from counter.crdt.identifiers import Dot, new_replica
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 from counter.runtime.config import Config
-from counter.runtime.waiters import Waits
+from counter.runtime.waiters import Waiters
 from replication import Gossip
 
 DEFAULTS = Config()
@@ -61,7 +61,7 @@ class Node:
         self.paused_until = 0.0
 
         rng = network.rng
-        self.counter = Counter(
+        self.counter = CounterStore(
             key_window_s=config.idempotency_window,
             new_replica=lambda: new_replica(rng.getrandbits),
         )
@@ -72,7 +72,7 @@ class Node:
             config=config,
             counter=self.counter,
             members=self.members,
-            waits=Waits(),
+            waiters=Waiters(),
             rng=rng,
             clock=lambda: network.now,
             time=ClusterTime(steady=lambda: network.now, wall=self.wall),

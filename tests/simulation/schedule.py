@@ -43,9 +43,9 @@ CONFIG = Config(
 SETTLE_S = 600.0  # in which a cluster becomes well after all faults
 
 # With these limits, short histories are already sent in pages.
-exchange.PUSH_MAX = 6
-exchange.PAGE_MAX = 9
-conversation.PAGE_MAX = 9
+exchange.MAX_PUSH = 6
+exchange.MAX_PAGE = 9
+conversation.MAX_PAGE = 9
 
 NAMES = [*PLAIN_NAMES, SERIES]
 KEYS = [f"key-{number}" for number in range(6)]

@@ -1,7 +1,7 @@
 """Rules of the cluster that need several nodes."""
 
 from counter.cluster import exchange
-from counter.cluster.messages import BODY_MAX, Member, Message
+from counter.cluster.messages import MAX_BODY_BYTES, Member, Message
 from tests.simulation.network import PLACES, Network, start_cluster
 
 STRANGER = "99999999-0000-8000"
@@ -71,7 +71,7 @@ def test_long_names_and_keys_fit_into_the_messages():
         node.counter.increment_many({f"{number}{name}": 1}, node.now(), f"{number:0250}")
     network.start("h2:1", ["h1:1"])
     assert network.run(9, network.is_well) < 9
-    assert network.largest < BODY_MAX
+    assert network.largest < MAX_BODY_BYTES
 
 
 def test_a_ready_node_learns_no_clocks_from_others():
@@ -158,7 +158,7 @@ def test_a_copied_machine_gets_a_new_id_and_a_new_replica():
 
 def test_a_node_that_joins_never_shows_too_much(monkeypatch):
     """It gets all cancellations first, although one message has no room for them."""
-    monkeypatch.setattr(exchange, "PUSH_MAX", 10)
+    monkeypatch.setattr(exchange, "MAX_PUSH", 10)
     network = Network(14)
     node = network.start("h1:1")
     other = network.start("h2:1")

@@ -16,11 +16,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 from counter.runtime.config import Config
-from counter.runtime.waiters import Waits
+from counter.runtime.waiters import Waiters
 from counter.storage.datafile import DataFile, DataFileError, lock_file
-from counter.storage.writer import Store
+from counter.storage.writer import DataWriter
 from tests.helpers import DEADLINE_S, NOW, list_values, load, save, wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -29,7 +29,7 @@ ROOT = Path(__file__).parents[2]
 COUNT_FOREVER = """
 import sys
 sys.path.append("tests")
-from test_storage import NOW, open_store
+from tests.storage.test_storage import NOW, open_store
 counter, store = open_store(sys.argv[1])
 store.start()
 while True:
@@ -41,8 +41,8 @@ while True:
 
 def open_store(path, cluster="test"):
     """Return a counter with the changes in a file, and the store that saves its changes."""
-    counter = Counter()
-    store = Store(Config(data=str(path), cluster=cluster), counter, Waits())
+    counter = CounterStore()
+    store = DataWriter(Config(data=str(path), cluster=cluster), counter, Waiters())
     return counter, store
 
 
@@ -57,8 +57,8 @@ def start_store(path):
 
 def make_counter():
     """Return a counter with changes of every kind."""
-    counter = Counter()
-    other = Counter()
+    counter = CounterStore()
+    other = CounterStore()
     for number in range(50):
         counter.increment(f"counter-{number}", number + 1, NOW)
     counter.increment("visits@1h", 3, NOW)
@@ -78,7 +78,7 @@ def test_every_kind_of_change_can_be_loaded(tmp_path):
     assert list_values(loaded) == list_values(counter)
     assert loaded.contents() == counter.contents()
     repeated = loaded.increment_many({"a": 1, "b": 2}, NOW, "key")
-    assert repeated.is_repetition
+    assert repeated.is_replay
 
 
 def test_an_empty_file_becomes_private(tmp_path):
@@ -93,7 +93,7 @@ def test_forgotten_windows_and_keys_are_deleted(tmp_path):
         file.forget(windows_until=NOW + 10**6, keys_before=NOW + 10**6)
     loaded = load(tmp_path / "data")
     assert "visits@1h" not in list_values(loaded)
-    assert not loaded.increment_many({"a": 1, "b": 2}, NOW, "key").is_repetition
+    assert not loaded.increment_many({"a": 1, "b": 2}, NOW, "key").is_replay
     assert list_values(loaded)["counter-5"] == 6
 
 
@@ -103,7 +103,7 @@ def test_a_key_stays_in_the_file_although_the_time_went_back(tmp_path):
     save(tmp_path / "data", counter)
     with contextlib.closing(DataFile(str(tmp_path / "data"), "test")) as file:
         file.forget(*counter.forgotten())
-    assert load(tmp_path / "data").increment("a", 1, NOW, "late").is_repetition
+    assert load(tmp_path / "data").increment("a", 1, NOW, "late").is_replay
 
 
 def test_a_file_can_be_read_while_it_is_written_and_after_a_kill(tmp_path):

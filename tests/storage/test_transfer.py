@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from counter.crdt.store import Counter
+from counter.crdt.store import CounterStore
 from counter.storage.datafile import DataFileError
 from counter.storage.transfer import export_file, run_transfer
 from tests.helpers import NOW, list_values, load, save
@@ -25,7 +25,7 @@ def import_text(data, text, *options, cluster="test"):
 
 
 def test_an_export_can_be_imported_any_number_of_times(data, tmp_path, capsys):
-    counter = Counter()
+    counter = CounterStore()
     counter.increment_many({"a": 1, "blog/ü": 2}, NOW, "key")
     counter.reset("a", 5, NOW)
     save(data, counter)
@@ -68,7 +68,7 @@ def test_equal_values_of_two_sources_count_twice(data):
 
 
 def test_an_import_cancels_no_key_that_was_used_again(data):
-    counter = Counter(key_window_s=1.0)
+    counter = CounterStore(key_window_s=1.0)
     for now in (NOW, NOW + 2):
         counter.increment_many({"a": 1}, now, "key")
     save(data, counter)
