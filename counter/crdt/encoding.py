@@ -20,6 +20,11 @@ from counter.crdt.changes import (
 from counter.crdt.validation import validate_change
 
 
+def encode_change(change: Change) -> Any:
+    """Return a change in a form that json.dumps() accepts."""
+    return change
+
+
 def decode_change(fields: Any) -> Change:
     """Return the change in a JSON list.  Raises ValueError if it is impossible."""
     change: Change

@@ -5,11 +5,12 @@ the difference.  So if the disk is slow, the transactions get larger, but client
 not wait.  A thousand clients that wait for the disk all wait for the same transaction.
 """
 
+import json
 import logging
 import sqlite3
 import threading
 import time
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from counter.crdt.changes import VersionVector
 from counter.crdt.identifiers import Dot
@@ -51,6 +52,8 @@ class DataWriter:
         self._is_urgent = threading.Event()  # a client waits for the disk, or the node stops
 
         self._open()
+        self.metadata, self.is_copy = self.file.read_metadata()
+        self._new_metadata = ""
         # Only the thread writes these attributes.  Others may read them without a lock, as
         # vectors are replaced and never changed.
         self._saved: VersionVector = self.file.vector
@@ -68,6 +71,11 @@ class DataWriter:
         self.file = DataFile(config.data, config.cluster, config.fsync == "always")
         for change in self.file.changes():
             self._counter.merge(change)
+
+    def set_metadata(self, metadata: dict[str, Any]) -> None:
+        """Save metadata with the next transaction."""
+        self._new_metadata = json.dumps(metadata)
+        self._has_changed.set()
 
     def start(self) -> None:
         self._thread.start()
@@ -155,6 +163,8 @@ class DataWriter:
         if self._error is not None:
             self._open()
         changes = self._counter.changes_since(self.file.vector)
+        if self._new_metadata:
+            self.file.replace_node(self._new_metadata)
         self.file.save(changes)
         self.file.check_place()
         if self._error is not None:

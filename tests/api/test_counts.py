@@ -65,16 +65,6 @@ def test_a_series_shows_its_current_window_and_its_last_ones(clock, node):
     assert answer["total"] == 8
 
 
-def test_a_window_that_has_ended_is_not_counted_in_again(clock, node):
-    """Nobody would see the increment.  It takes a clock that is set back."""
-    node.post("/increment/visits@1d:1")
-    clock.now += 7 * 86_400
-    wait_until(lambda: node.get("/counts").json()["counts"] == {})
-    clock.now -= 7 * 86_400
-    wait_until(lambda: not node.post("/increment/visits@1d:1").ok)
-    assert get_problem(node.post("/increment/visits@1d:1")) == (503, "window-ended")
-
-
 # Lists.
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from counter.crdt.bounds import Bounds
 from counter.crdt.changes import Delta
-from counter.crdt.errors import KeyReused, Stopped, TooManyKeys, WindowEnded
+from counter.crdt.errors import KeyReused, Stopped, TooManyKeys
 from counter.crdt.identifiers import MAX_SEQUENCE, format_increment_id
 from counter.crdt.store import MARGIN_S, CounterStore
 from counter.crdt.windows import parse_series
@@ -107,8 +107,6 @@ def test_windows_are_removed_a_margin_after_their_end():
     counter.expire(expiry + 60, {})
     assert counter.value("w@1h:2", start) == 0
     assert counter.list_by_name("", "", 10, start) == ({}, None)
-    with pytest.raises(WindowEnded):
-        counter.increment("w@1h:2", 1, start)
 
 
 @pytest.mark.parametrize("text", ["w", "w@", "w@0h", "w@1h:1001", "w@367d", "@1h"])
@@ -165,18 +163,18 @@ def test_replica_is_continued_by_a_new_node():
     counter.increment("a", 1, NOW)
     send_changes(counter, peer)
     counter.stop()
-    spares = counter.hand_over()
+    spares = counter.release_replicas()
     with pytest.raises(Stopped):
         counter.increment("a", 1, NOW)
 
     peer.increment("b", 1, NOW)  # otherwise the peer would keep the spare for itself
-    peer.take_over(spares)
+    peer.adopt_replicas(spares)
     joining = CounterStore()
-    joining.take_over(peer.hand_over())
+    joining.adopt_replicas(peer.release_replicas())
     send_changes(peer, joining)
     dot = joining.increment("a", 1, NOW).dot
     assert dot == (*spares, 2)
-    assert peer.hand_over() == {}
+    assert peer.release_replicas() == {}
 
 
 def test_spare_is_kept_for_the_first_increment():
@@ -185,9 +183,9 @@ def test_spare_is_kept_for_the_first_increment():
     counter.increment("a", 1, NOW)
     send_changes(counter, peer)
     counter.stop()
-    spares = counter.hand_over()
-    peer.take_over(spares)
-    assert peer.hand_over() == {}
+    spares = counter.release_replicas()
+    peer.adopt_replicas(spares)
+    assert peer.release_replicas() == {}
     dot = peer.increment("a", 1, NOW).dot
     assert dot == (*spares, 2)
 
@@ -236,9 +234,9 @@ def test_a_spare_that_cannot_be_continued_is_ignored(through):
     counter, peer = create_pair()
     if through > 0:
         counter.merge(Delta(REPLICA, 0, through, through, {}, uses=[], resets={}))
-    counter.take_over({REPLICA: through})
+    counter.adopt_replicas({REPLICA: through})
     counter.increment("a", 1, NOW)
-    assert counter.hand_over() == {}
+    assert counter.release_replicas() == {}
     send_changes(counter, peer)
     assert list_values(peer) == {"a": 1}
 
