@@ -75,10 +75,10 @@ def test_one_wrong_name_does_not_cost_the_others(shared_node, connect, caplog):
     buffer = counters.buffer()
     for number in range(50):
         buffer.add(f"good/{number}")
-    buffer.add("bad//name")
+    buffer.add("bad/../name")
     assert buffer.close(60)
     assert len(list(counters.counts("good/"))) == 50
-    assert "bad//name" in caplog.text
+    assert "bad/../name" in caplog.text
 
 
 def test_a_repetition_that_comes_too_late_is_reported(script, connect, one_round, caplog):

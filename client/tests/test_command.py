@@ -190,7 +190,7 @@ def test_an_import_goes_on_where_it_stopped(run, tmp_path, monkeypatch):
 def test_all_wrong_lines_are_reported_at_once(run, tmp_path):
     file = tmp_path / "counts.csv"
     file.write_text(
-        'ok,1\na,x\n{"name": "b"}\n{"name": "c", "count": 1.5}\nok,2\na//b,3\nd\n'
+        'ok,1\na,x\n{"name": "b"}\n{"name": "c", "count": 1.5}\nok,2\na/../b,3\nd\n'
         '{"name": 5, "count": 1}\n'
     )
     status, output, errors = run("import", file)
@@ -198,7 +198,7 @@ def test_all_wrong_lines_are_reported_at_once(run, tmp_path):
     numbers = re.findall(r"^line (\d)", errors, re.MULTILINE)
     assert numbers == ["2", "3", "4", "5", "7", "8"]
     assert "line 7, d: write NAME,COUNT\n" in errors
-    assert "a//b: the name of a counter" in errors
+    assert "a/../b: the name of a counter" in errors
     assert run("get", "ok")[1] == "0\n"
 
 

@@ -81,7 +81,9 @@ def describe_counter(node: AppContext, name: str, last: int | None) -> dict[str,
         start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(start_s))
         windows.append((start, value))
     start, count = windows[-1]
-    window = {"start": start, "seconds": parse_series(name).width_s}
+    series = parse_series(name)
+    index = series.index_at(now)
+    window = {"start": start, "seconds": series.start_of(index + 1) - series.start_of(index)}
     fields: dict[str, object] = {"name": name, "count": count, "window": window}
     if last is not None:
         fields["total"] = sum(count for _, count in windows)

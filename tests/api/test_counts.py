@@ -89,7 +89,7 @@ def test_a_page_has_100_counters_unless_the_client_wants_up_to_1000(node):
         node.post("/increments", json=dict.fromkeys(names, 1))
     assert len(node.get("/counts").json()["counts"]) == 100
     assert len(node.get("/counts?limit=1000").json()["counts"]) == 1000
-    assert node.get("/counts?start=no//name").status_code == 400
+    assert node.get("/counts?start=no/../name").status_code == 400
 
 
 # Watching.

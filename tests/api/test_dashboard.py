@@ -192,7 +192,7 @@ def test_a_new_node_says_how_to_count(page, node):
 
 def test_a_wrong_name_in_the_address_leads_to_all_counters(page, node):
     node.post("/increment/orders")
-    page.open(node, "no//name")
+    page.open(node, "no/../name")
     page.wait_for("#name", "All counters")
 
 

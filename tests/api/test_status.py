@@ -38,7 +38,7 @@ def test_a_node_lists_its_peers(cluster):
 def test_the_same_answer_can_have_a_count(node):
     node.post("/increment/orders?amount=5")
     assert node.get("/peers?count=orders").json()["count"] == 5
-    assert node.get("/peers?count=no//name").status_code == 400
+    assert node.get("/peers?count=no/../name").status_code == 400
 
 
 def test_a_node_is_not_ready_before_its_seed_has_answered(start_node, monkeypatch):

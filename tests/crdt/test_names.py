@@ -1,33 +1,66 @@
-"""Which names counters may have."""
+"""Counter names and window boundaries."""
+
+from datetime import datetime
 
 import pytest
 
-from counter.crdt.windows import expiry_time, is_counter_name, listed_name, resolve_name
+from counter.crdt.windows import (
+    expiry_time,
+    is_counter_name,
+    listed_name,
+    parse_series,
+    resolve_name,
+)
 
 HOUR = 3600
 
+VALID = ["visits", "...", ".hidden/.git", "a b", 'quote"and\\backslash', "ü" * 128]
+VALID += ["blog/über-uns", "\N{MAN}\N{ZERO WIDTH JOINER}\N{WOMAN}", "/", "/a", "a/", "a//b"]
+VALID += ["visits@1h:60/490512", "views/@1d:60/1", "a@1w:60/1", "a@7d:60/1", "a@12mo:1/1"]
 
-GOOD = ["visits", "...", ".hidden/.git", "a b", 'quote"and\\backslash', "ü" * 128]
-GOOD += ["blog/über-uns", "\N{MAN}\N{ZERO WIDTH JOINER}\N{WOMAN}"]
-GOOD += ["visits@1h:60/490512", "blog/visits@1h:60/490512"]
-
-BAD = ["", "/", "a//b", "/a", "a/", ".", "..", "a/../b", "a/.", "ü" * 129]
-BAD += ["a\nb", "a\x7f", "a\x85", "a\u2028", "\ud800"]
-BAD += ["user@example.org", "visits@1h", "visits@60m:60/1", "visits@1h:60/01", "a//b@1h:60/1"]
+INVALID = ["", ".", "..", "a/../b", "a/.", "/..", "ü" * 129]
+INVALID += ["a\nb", "a\x7f", "a\x85", "a\u2028", "\ud800", "user@example.org"]
+INVALID += ["a@1h", "a@60m:60/1", "a@1h:60/01", "./a@1h:60/1", "a@13mo:1/1", "a@53w:1/1"]
 
 
-@pytest.mark.parametrize("name", GOOD)
-def test_a_name_may_be_nearly_any_text(name):
+def unix_time(date):
+    return datetime.fromisoformat(f"{date}T00:00+00:00").timestamp()
+
+
+@pytest.mark.parametrize("name", VALID)
+def test_valid_name(name):
     assert is_counter_name(name)
 
 
-@pytest.mark.parametrize("name", BAD)
-def test_some_names_are_refused(name):
+@pytest.mark.parametrize("name", INVALID)
+def test_invalid_name(name):
     assert not is_counter_name(name)
 
 
-def test_a_name_with_parts_can_have_windows():
+def test_name_with_slashes_can_have_windows():
     window = resolve_name("blog/visits@60m", 5 * HOUR)
     assert window == "blog/visits@1h:60/5"
     assert listed_name(window) == "blog/visits@1h"
     assert expiry_time(window) == (5 + 1 + 60) * HOUR
+
+
+@pytest.mark.parametrize(
+    "width, start, end",
+    [
+        ("1mo", "2028-02-01", "2028-03-01"),
+        ("1mo", "2026-12-01", "2027-01-01"),
+        ("3mo", "2026-10-01", "2027-01-01"),
+        ("1w", "2026-12-28", "2027-01-04"),
+        ("7d", "2026-12-24", "2026-12-31"),
+    ],
+)
+def test_window_boundaries(width, start, end):
+    series = parse_series(f"usage@{width}")
+    index = series.index_at(unix_time(start))
+    assert series.index_at(unix_time(end) - 0.001) == index
+    assert series.start_of(index) == unix_time(start)
+    assert series.start_of(index + 1) == unix_time(end)
+
+
+def test_largest_month_index_does_not_overflow():
+    assert expiry_time(f"usage@1mo:60/{10**15 - 1}") > unix_time("9999-12-31")
