@@ -15,7 +15,7 @@ import urllib.parse
 
 import pytest
 
-from counter.api.routes import MESSAGE_PATH, PATHS
+from counter.api.routes import INTERNAL_PATHS, PATHS
 from counter.api.tokens import Tokens
 from counter.runtime.config import Config, parse_arguments
 from counter_server import main
@@ -165,7 +165,7 @@ def test_all_types_of_errors_are_documented():
 
 def test_all_paths_are_documented():
     documented = set(re.findall(r"`[A-Z]+ (/[^`?[]*)", read("docs/api.md")))
-    assert documented == PATHS.keys() - {MESSAGE_PATH}
+    assert documented == PATHS.keys() - INTERNAL_PATHS
 
 
 def test_all_alerts_are_documented():

@@ -198,7 +198,7 @@ def test_all_wrong_lines_are_reported_at_once(run, tmp_path):
     numbers = re.findall(r"^line (\d)", errors, re.MULTILINE)
     assert numbers == ["2", "3", "4", "5", "7", "8"]
     assert "line 7, d: write NAME,COUNT\n" in errors
-    assert "a/../b: the name of a counter" in errors
+    assert "a/../b: a counter name" in errors
     assert run("get", "ok")[1] == "0\n"
 
 

@@ -1,93 +1,77 @@
-"""Protection against web pages of other sites.
+"""Protection against malicious websites, which can reach a node through a user's browser.
 
-Two attacks are possible, because browsers can reach nodes that their users can reach:
-
-- Browsers send a POST to any site, before they ask whether that is allowed.  So the node
-  refuses changes that come from pages of other sites, unless --cors-origin allows the site.
-- With DNS rebinding, the owner of a site lets its name lead to this node.  For the browser,
-  the node then belongs to that site.  So a node that listens on loopback only answers
-  requests for its own names, which nobody else can own.
+- Cross-site request forgery: browsers send simple POSTs without a preflight, so the node
+  rejects cross-origin writes unless --cors-origin allows them.
+- DNS rebinding: an attacker points their own domain at the node, which makes their page
+  same-origin. A node on a loopback address therefore accepts only its own host names.
 """
 
 import ipaddress
 import re
 import socket
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
-from counter.http.http1 import Header, HttpError, Request
+from counter.http.protocol import Headers, HttpError, RequestHead
 from counter.runtime.addresses import split_address
 from counter.runtime.config import Config
 
-PORT = re.compile(r"\.?(:[0-9]*)?\Z")  # with the dot that may end a host name
-IP_ADDRESS = re.compile(r"[0-9.]+|\[[0-9a-f:.]+\]")  # no host name has only digits and dots
+PORT_SUFFIX = re.compile(r"\.?(:[0-9]*)?\Z")  # includes the trailing dot of an absolute name
+# An attacker cannot register an IP address or a name under .localhost (RFC 6761).
+SAFE_HOST = re.compile(r"[0-9.]+|\[[0-9a-f:.]+\]|([a-z0-9_-]+\.)*localhost")
 
 
-def list_host_names(config: Config, listen_ip: str) -> set[str]:
-    """Return the names under which a node answers.  "*" means all names.
-
-    `listen_ip` is the IP address at which the node listens.
-    """
-    names = {"", "localhost", socket.gethostname().lower(), *config.allow_host}
+def list_host_names(config: Config, listen_ip: str) -> frozenset[str]:
+    """Return the host names that a node bound to `listen_ip` accepts; "*" means any."""
+    names = {"", socket.gethostname().lower(), *config.allow_host}
     if not config.allow_host and not ipaddress.ip_address(listen_ip).is_loopback:
         names.add("*")
     if config.advertise:
         advertised_name, _ = split_address(config.advertise)
         names.add(advertised_name)
-    return names
+    return frozenset(names)
 
 
-def check_host(request: Request, names: Collection[str]) -> None:
-    """Raise HttpError if a node with these names must not answer a request.
-
-    IP addresses are always allowed.
-    """
-    if "*" in names:
-        return
-    name = PORT.sub("", request.headers.get("host", "").lower())
-    if name not in names and not IP_ADDRESS.fullmatch(name):
-        detail = (
-            "this node does not allow the host name in this request;"
-            f" start it with --allow-host {name[:253]}"
-        )
+@lru_cache(maxsize=32)
+def check_host(host: str, allowed: frozenset[str]) -> None:
+    """Raise HttpError unless a Host header is an IP address, localhost or in `allowed`."""
+    name = PORT_SUFFIX.sub("", host.lower())
+    if allowed.isdisjoint(("*", name)) and not SAFE_HOST.fullmatch(name):
+        detail = f"host name not allowed; start the node with --allow-host {name[:253]}"
         raise HttpError(421, detail, cause="wrong-host")
 
 
-def create_cors_headers(request: Request, allowed_origins: Sequence[str]) -> list[Header]:
-    """Return the headers that allow a web page of another site to use the response.
+def check_origin(head: RequestHead, allowed_origins: Sequence[str]) -> Headers:
+    """Return the CORS headers for the response to a browser's request.
 
-    Raises HttpError if the page must not change anything.
+    Raises:
+        HttpError: The request is a write from an origin that is not allowed.
     """
-    origin = request.headers.get("origin")
+    origin = head.headers.get("origin")
     if origin and ("*" in allowed_origins or origin in allowed_origins):
-        headers = [
+        headers: Headers = (
             ("Access-Control-Allow-Origin", origin),
             ("Access-Control-Allow-Methods", "GET, HEAD, POST, DELETE"),
             ("Access-Control-Allow-Headers", "Authorization, Content-Type, Idempotency-Key"),
             ("Access-Control-Expose-Headers", "Idempotent-Replayed"),
             ("Access-Control-Max-Age", "600"),
             ("Vary", "Origin"),
-        ]
+        )
         if origin in allowed_origins:
-            # Browsers send a beacon with the cookies of this node, although it has none.
-            headers.append(("Access-Control-Allow-Credentials", "true"))
+            # sendBeacon() always includes credentials, even though the node sets no cookies.
+            headers += (("Access-Control-Allow-Credentials", "true"),)
         return headers
-    if request.method in ("POST", "DELETE") and not is_same_site(request):
+    if head.method in ("POST", "DELETE") and not _is_same_origin(head.headers):
         detail = (
-            "this request comes from a web page of another site than"
-            f" {request.headers.get('host')}; --cors-origin allows it,"
-            " and a proxy must forward the Host header"
+            f"cross-origin write to {head.headers.get('host')} rejected; allow the origin with"
+            " --cors-origin, or make your proxy forward the Host header"
         )
         raise HttpError(403, detail, cause="foreign-page")
-    return []
+    return ()
 
 
-def is_same_site(request: Request) -> bool:
-    """Return whether a request comes from a page of this node, or from no page at all."""
-    site = request.headers.get("sec-fetch-site")
-    if site:
+def _is_same_origin(headers: Mapping[str, str]) -> bool:
+    if site := headers.get("sec-fetch-site"):
         return site in ("same-origin", "none")
-    origin = request.headers.get("origin")  # older browsers send only this header
-    if not origin:
-        return True
-    _, _, host = origin.partition("://")
-    return host == request.headers.get("host")
+    origin = headers.get("origin")  # older browsers send only this header
+    return not origin or origin.partition("://")[2] == headers.get("host")

@@ -1,18 +1,18 @@
 """Handlers that change counters.
 
-The client can ask to wait until several nodes hold its increment (?acks=2), or until it is on
-the disk (?durable=true).  If this takes longer than the timeout, the status is 202 instead of
-200.  The increment is counted in both cases.
+A client can wait until several nodes have applied its increment (?acks=2) or until it is on
+disk (?durable=true). If the wait times out, the status is 202, and the increment still counts.
 """
 
 import re
 import time
 from collections.abc import Iterable
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from counter.api import parameters
-from counter.api.handlers import AppContext, format_json
+from counter.api.handlers import AppContext, Request, json_response
 from counter.api.parameters import Query
+from counter.api.tokens import FULL_ACCESS
 from counter.crdt.bounds import NO_BOUNDS
 from counter.crdt.errors import (
     KeyReused,
@@ -24,13 +24,13 @@ from counter.crdt.errors import (
 )
 from counter.crdt.identifiers import format_increment_id
 from counter.crdt.store import IncrementResult
-from counter.http.http1 import HttpError, Request, stopping
+from counter.http.protocol import HttpError, Response, stopping
 
 MAX_ACKS = 999_999
-JOIN_WAIT_S = 1.0  # a node that has just been started needs a moment to learn the time
+JOIN_WAIT_S = 1.0  # a new node needs a moment to learn the cluster time
 TIME_UNKNOWN = (
-    "this node does not know the time, which keys and windows need: it has not joined yet, or"
-    " the clocks of the nodes differ"
+    "keys and windows need the cluster time, but this node has not joined yet or its clock"
+    " disagrees with its peers"
 )
 
 UUID7 = re.compile(
@@ -38,103 +38,115 @@ UUID7 = re.compile(
 )
 
 
-class WaitOptions(NamedTuple):
-    """The conditions for the answer: the client waits until they are true."""
+@dataclass(frozen=True)
+class WaitOptions:
+    """What the client wants to wait for before it gets a response."""
 
-    acks: int | None  # the number of nodes that hold the increment, with this one
-    durable: bool  # the increment is on the disk
+    acks: int | None  # nodes that must have applied the increment, including this one
+    durable: bool
     timeout_s: float
 
 
-def increment(node: AppContext, request: Request, query: Query, name: str) -> bytes:
-    """Add an amount to a counter: POST /increment/NAME."""
-    bounds = parameters.parse_bounds(query)
-    amount = parameters.parse_amount(
-        request, query, "amount", default=1, may_be_zero=bounds is not NO_BOUNDS
-    )
-    options = parse_wait_options(node, query)
-    key = check_request(node, request, [name])
+def increment(request: Request) -> Response:
+    """POST /increment/NAME: add an amount to a counter."""
+    app, name = request.app, request.name
+    amount, bounds, wait = 1, NO_BOUNDS, None
+    if request.query or request.body:
+        bounds = parameters.parse_bounds(request.query)
+        amount = parameters.parse_amount(
+            request.body, request.query, "amount", default=1, allow_zero=bounds != NO_BOUNDS
+        )
+        wait = _parse_wait_options(app, request.query)
+    key = _admit_write(request, [name])
 
-    if amount == 0:  # the client only wants to know whether the counter is within the bounds
-        value = node.counter.value(name, node.now())
+    if amount == 0:  # the client only asks whether the counter is within the bounds
+        value = app.counter.value(name, app.now())
         bounds.check(value, amount)
-        return format_json({"name": name, "count": value})
-    counted = node.counter.increment(name, amount, node.now(), key, bounds)
-    return wait_and_answer(node, counted, options, name)
+        return json_response({"name": name, "count": value})
+    result = app.counter.increment(name, amount, app.now(), key, bounds)
+    return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
 
 
-def increment_many(node: AppContext, request: Request, query: Query, _: str) -> bytes:
-    """Add amounts to several counters, to all of them or to none: POST /increments."""
+def increment_many(request: Request) -> Response:
+    """POST /increments: add amounts to several counters atomically."""
+    app = request.app
     amounts = parameters.parse_batch(request.body)
-    options = parse_wait_options(node, query)
-    key = check_request(node, request, amounts)
+    wait = _parse_wait_options(app, request.query)
+    key = _admit_write(request, amounts)
 
-    counted = node.counter.increment_many(amounts, node.now(), key)
-    return wait_and_answer(node, counted, options)
+    result = app.counter.increment_many(amounts, app.now(), key)
+    return _acknowledge(app, result, wait, {"counts": result.values})
 
 
-def reset(node: AppContext, request: Request, query: Query, name: str) -> bytes:
-    """Set a counter to a new value: POST /reset/NAME, or DELETE /count/NAME for 0."""
+def reset(request: Request) -> Response:
+    """POST /reset/NAME: set a counter to a value. DELETE /count/NAME sets it to 0."""
+    app, name = request.app, request.name
     if "@" in name:
-        raise HttpError(400, "a counter with windows cannot be reset; its windows expire")
-    new_value = 0
-    if request.method == "POST":
-        new_value = parameters.parse_amount(request, query, "to", default=0, may_be_zero=True)
-    options = parse_wait_options(node, query)
-    key = check_request(node, request, [name])
+        raise HttpError(400, "a windowed counter cannot be reset; its windows expire")
+    body = request.body if request.head.method == "POST" else b""
+    value = parameters.parse_amount(body, request.query, "to", default=0, allow_zero=True)
+    wait = _parse_wait_options(app, request.query)
+    key = _admit_write(request, [name])
 
-    counted = node.counter.reset(name, new_value, node.now(), key)
-    return wait_and_answer(node, counted, options, name)
+    result = app.counter.reset(name, value, app.now(), key)
+    return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
 
 
-def show_increment(node: AppContext, _: Request, __: Query, increment_id: str) -> bytes:
-    """Tell whether this node holds an increment: GET /increments/ID."""
-    dot = parameters.parse_dot(increment_id)
-    if not node.counter.has_applied(dot):
+def show_increment(request: Request) -> Response:
+    """GET /increments/ID: report whether this node has applied an increment."""
+    dot = parameters.parse_dot(request.name)
+    if not request.app.counter.has_applied(dot):
         raise HttpError(404, "this node has not received that increment")
-    return format_json({"id": format_increment_id(dot), "applied": True})
+    return json_response({"id": format_increment_id(dot), "applied": True})
 
 
-def explain(error: NotCounted) -> HttpError:
-    """Return the answer to a request that was not counted."""
+def to_http_error(error: NotCounted) -> HttpError:
+    """Translate the store's reason for rejecting a write."""
     match error:
         case KeyReused():
-            detail = "this idempotency key was used before, for a different request"
+            detail = "this idempotency key was already used for a different request"
             return HttpError(422, detail, cause="key-reused")
         case OutOfBounds():
-            detail = "the counter would leave the bounds min and max of the request"
+            detail = "the new count would be below min or above max"
             return HttpError(409, detail, cause="out-of-bounds", count=error.value)
         case TooManyCounters():
             detail = "this node cannot create another counter (--max-counters)"
             return HttpError(507, detail, cause="counters-full")
         case TooManyKeys():
             detail = "this node cannot store another idempotency key now"
-            return HttpError(503, detail, [("Retry-After", "60")], cause="keys-full")
+            return HttpError(503, detail, (("Retry-After", "60"),), cause="keys-full")
         case WindowEnded():
-            detail = "this node has removed that window already; use another node"
+            detail = "that window has already expired on this node; use another node"
             return HttpError(503, detail, cause="window-ended")
     return stopping()
 
 
-def check_request(node: AppContext, request: Request, names: Iterable[str]) -> str | None:
-    """Check whether a client may change these counters now.
+def _admit_write(request: Request, names: Iterable[str]) -> str | None:
+    """Raise HttpError unless the client may change these counters now.
 
-    Returns the idempotency key of the request, or None if it has no key.
+    Returns:
+        The request's idempotency key, scoped to its token, or None if it has no key.
     """
-    key = parameters.parse_idempotency_key(request)
-    needs_time = key is not None or "@" in "".join(names)
-    if needs_time and not node.waiters.wait(lambda: node.cluster.knows_time, JOIN_WAIT_S):
-        raise HttpError(503, TIME_UNKNOWN, cause="time-unknown")
-    grant = node.tokens.require_grant(request)
-    grant.check(names)
-    if key is None:
+    app = request.app
+    if request.grant is not FULL_ACCESS:
+        request.grant.check_write(names)
+    header = request.head.headers.get("idempotency-key")
+    if header is not None or "@" in "".join(names):
+        _require_cluster_time(app)
+    if header is None:
         return None
-    check_age(key, node.now(), node.config.idempotency_window)
-    return grant.make_private_key(key)
+    key = parameters.parse_idempotency_key(header)
+    _check_key_age(key, app.now(), app.config.idempotency_window)
+    return request.grant.scope_key(key)
 
 
-def check_age(key: str, now: float, window_s: float) -> None:
-    """Refuse a UUIDv7 that is too old.  Its first 48 bits are milliseconds since 1970."""
+def _require_cluster_time(app: AppContext) -> None:
+    if not app.waiters.wait(lambda: app.cluster.knows_time, JOIN_WAIT_S):
+        raise HttpError(503, TIME_UNKNOWN, cause="time-unknown")
+
+
+def _check_key_age(key: str, now: float, window_s: float) -> None:
+    """Reject an expired UUIDv7. Its first 48 bits are Unix time in milliseconds."""
     match = UUID7.match(key)
     if match is None:
         return
@@ -144,42 +156,38 @@ def check_age(key: str, now: float, window_s: float) -> None:
         raise HttpError(400, detail, cause="key-too-old")
 
 
-def parse_wait_options(node: AppContext, query: Query) -> WaitOptions:
+def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:
+    if query.keys().isdisjoint(("acks", "durable", "timeout")):
+        return None
     acks = parameters.parse_integer(query, "acks", MAX_ACKS)
     durable = parameters.parse_choice(query, "durable", ("false", "true")) == "true"
     timeout_s = parameters.parse_timeout(query, ("acks", "durable"))
-    if durable and (node.store is None or node.config.fsync == "never"):
-        raise HttpError(400, "durable needs a node with --data and without --fsync never")
+    if durable and (app.store is None or app.config.fsync == "never"):
+        raise HttpError(400, "durable requires a node with --data and --fsync always")
     return WaitOptions(acks, durable, timeout_s)
 
 
-def wait_and_answer(
-    node: AppContext, counted: IncrementResult, options: WaitOptions, name: str | None = None
-) -> bytes:
-    """Wait for other nodes and for the disk, as the client wants it.  Returns the response.
-
-    `name` is the counter, unless the request was for several.
-    """
-    node.cluster.push_soon()
-    fields: dict[str, object] = {"id": format_increment_id(counted.dot)}
-    if name is None:
-        fields["counts"] = counted.values
-    else:
-        fields |= {"name": name, "count": counted.values[name]}
+def _acknowledge(
+    app: AppContext,
+    result: IncrementResult,
+    wait: WaitOptions | None,
+    counts: dict[str, object],
+) -> Response:
+    """Start replicating a write, wait for the disk and peers if asked to, and respond."""
+    app.cluster.push_soon()
+    fields = {"id": format_increment_id(result.dot), **counts}
     status = 200
-    deadline = time.monotonic() + options.timeout_s
-    if options.durable and node.store is not None:
-        is_saved = node.store.wait_until_saved(counted.dot, options.timeout_s)
-        fields["durable"] = is_saved
-        if not is_saved:
-            status = 202
-    if options.acks is not None:
-        remaining_s = max(0.0, deadline - time.monotonic())
-        acks = node.cluster.wait_for_acks(counted.dot, options.acks, remaining_s)
-        fields["acks"] = acks
-        if acks < options.acks:
-            status = 202
-    headers = []
-    if counted.is_replay:
-        headers.append(("Idempotent-Replayed", "true"))
-    return format_json(fields, status, headers)
+    if wait is not None:
+        deadline = time.monotonic() + wait.timeout_s
+        if wait.durable and app.store is not None:
+            fields["durable"] = app.store.wait_until_saved(result.dot, wait.timeout_s)
+            if not fields["durable"]:
+                status = 202
+        if wait.acks is not None:
+            remaining_s = max(0.0, deadline - time.monotonic())
+            acks = app.cluster.wait_for_acks(result.dot, wait.acks, remaining_s)
+            fields["acks"] = acks
+            if acks < wait.acks:
+                status = 202
+    headers = (("Idempotent-Replayed", "true"),) if result.is_replay else ()
+    return json_response(fields, status, headers)

@@ -1,48 +1,42 @@
-"""Parsers for the parameters, headers and bodies of requests.
+"""Validation of query parameters, headers and bodies.
 
-Each raises HttpError with status 400, and the message says what to send instead.
+Invalid input raises HttpError with status 400 and a message that says what to send instead.
 """
 
 import json
 import re
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 from counter.crdt.bounds import NO_BOUNDS, Bounds
 from counter.crdt.identifiers import Dot, parse_increment_id
 from counter.crdt.validation import MAX_AMOUNT, MAX_BATCH, MAX_KEY
 from counter.crdt.windows import CONTROL_CHARACTERS, MAX_NAME, is_plain_name, parse_series
-from counter.http.http1 import HttpError, Request, decode_component, parse_query
+from counter.http.protocol import HttpError, parse_query
 
-Query = Mapping[str, str]  # the parameters of a request, decoded
+Query = Mapping[str, str]  # decoded query parameters
 
 DEFAULT_TIMEOUT_S = 5.0
 MAX_TIMEOUT_S = 60.0
-MAX_COUNTS = 1000  # counters in one answer
+MAX_COUNTS = 1000  # counters per page
 DEFAULT_NAME = "default"  # the counter for paths without a name
 
-WRONG_AMOUNT = "{!r:.50} is not an integer from -(2**53-1) to 2**53-1"
+INVALID_AMOUNT = "{!r:.50} is not an integer from -(2**53-1) to 2**53-1"
 
 AMOUNT = re.compile(r"-?(0|[1-9][0-9]{0,18})\Z", re.ASCII)
 POSITIVE_INTEGER = re.compile(r"[1-9][0-9]{0,5}\Z", re.ASCII)
 SECONDS = re.compile(r"[0-9]{1,5}(\.[0-9]{1,9})?\Z", re.ASCII)
 PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME}}}")
-KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY}}})\1\Z')  # perhaps in double quotes
+KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY}}})\1\Z')  # optionally quoted
 
 
-# Names of counters.
+# Counter names.
 
 
-def parse_path_name(text: str | None) -> str:
-    """Return the decoded name or id at the end of a path, or the default name without one."""
-    if text is None:
-        return DEFAULT_NAME
-    name = decode_component(text)
-    check_name(name)
-    return name
-
-
+@lru_cache(maxsize=16_384)
 def check_name(name: str) -> None:
+    """Validate a counter name. Recently seen valid names are not checked again."""
     if "@" in name:
         try:
             parse_series(name)
@@ -50,8 +44,8 @@ def check_name(name: str) -> None:
             raise HttpError(400, str(error)) from None
     elif not is_plain_name(name):
         detail = (
-            f"the name of a counter has 1 to {MAX_NAME} bytes of UTF-8, no @, no control"
-            " characters, and no part between slashes that is empty or . or .."
+            f"a counter name must be 1 to {MAX_NAME} bytes of UTF-8 with no @, no control"
+            " characters, and no path segment that is . or .."
         )
         raise HttpError(400, detail)
 
@@ -60,7 +54,7 @@ def parse_prefix(query: Query) -> str:
     prefix = query.get("prefix", "")
     if not PREFIX.fullmatch(prefix):
         raise HttpError(
-            400, f"a prefix has at most {MAX_NAME} characters and no control characters"
+            400, f"prefix allows up to {MAX_NAME} characters and no control characters"
         )
     return prefix
 
@@ -68,21 +62,16 @@ def parse_prefix(query: Query) -> str:
 # Amounts.
 
 
-def parse_amount(
-    request: Request, query: Query, name: str, default: int, may_be_zero: bool
-) -> int:
-    """Return the amount of a request, from its query or from its body.
-
-    `name` is the name of the parameter, and of the only field in the body.
-    """
-    fields = parse_fields(request.body, name)
+def parse_amount(body: bytes, query: Query, name: str, default: int, allow_zero: bool) -> int:
+    """Return the integer called `name` from the query or the body, or else `default`."""
+    fields = parse_fields(body, name)
     if fields.keys() - {name} or (fields and name in query):
-        detail = f'the only field of the body is "{name}", unless it is in the query'
+        detail = f'send "{name}" either in the query or as the only field of the body'
         raise HttpError(400, detail)
     if name in query:
         fields = {name: parse_amount_text(query[name])}
     amount = fields.get(name, default)
-    check_amount(amount, may_be_zero)
+    check_amount(amount, allow_zero)
     return int(amount)
 
 
@@ -90,8 +79,7 @@ def parse_fields(body: bytes, name: str) -> dict[str, Any]:
     """Return the fields of a body, which is a JSON object or a form such as `amount=5`."""
     if not body:
         return {}
-    # The Content-Type would not help: `curl -d` calls everything a form, and browsers may send
-    # JSON as text.
+    # Content-Type is unreliable: `curl -d` labels JSON as a form, and sendBeacon() as text.
     if not body.startswith(f"{name}=".encode()):
         return parse_json_object(body)
     form = parse_query(body.decode("latin-1"), [name])
@@ -100,12 +88,12 @@ def parse_fields(body: bytes, name: str) -> dict[str, Any]:
 
 def parse_amount_text(text: str) -> int:
     if not AMOUNT.match(text):
-        raise HttpError(400, WRONG_AMOUNT.format(text))
+        raise HttpError(400, INVALID_AMOUNT.format(text))
     return int(text)
 
 
 def parse_bounds(query: Query) -> Bounds:
-    """Return the values that the counter may have after the request."""
+    """Return the range that the new count must fall within."""
     bounds = NO_BOUNDS
     if "min" in query:
         bounds = bounds._replace(least=parse_amount_text(query["min"]))
@@ -114,11 +102,11 @@ def parse_bounds(query: Query) -> Bounds:
     return bounds
 
 
-def check_amount(amount: object, may_be_zero: bool) -> None:
+def check_amount(amount: object, allow_zero: bool) -> None:
     if type(amount) is not int or abs(amount) > MAX_AMOUNT:
-        raise HttpError(400, WRONG_AMOUNT.format(amount))
-    if amount == 0 and not may_be_zero:
-        raise HttpError(400, "an amount of 0 is only possible together with min or max")
+        raise HttpError(400, INVALID_AMOUNT.format(amount))
+    if amount == 0 and not allow_zero:
+        raise HttpError(400, "an amount of 0 requires min or max")
 
 
 def parse_batch(body: bytes) -> dict[str, int]:
@@ -126,12 +114,12 @@ def parse_batch(body: bytes) -> dict[str, int]:
     amounts = parse_json_object(body)
     if not 1 <= len(amounts) <= MAX_BATCH:
         raise HttpError(
-            400, f"a batch has 1 to {MAX_BATCH:,} names, but this one has {len(amounts):,}"
+            400, f"a batch must have 1 to {MAX_BATCH:,} names, not {len(amounts):,}"
         )
     for name, amount in amounts.items():
         try:
             check_name(name)
-            check_amount(amount, may_be_zero=False)
+            check_amount(amount, allow_zero=False)
         except HttpError as error:
             raise HttpError(400, f"{name[:100]}: {error.detail}") from None
     return amounts
@@ -143,21 +131,19 @@ def parse_json_object(body: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError):
         fields = None
     if not isinstance(fields, dict):
-        raise HttpError(
-            400, "the body must be a JSON object in UTF-8, without repeated fields"
-        )
+        raise HttpError(400, "the body must be a UTF-8 JSON object without duplicate keys")
     return fields
 
 
-def create_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Return a JSON object as a dictionary.  Raises ValueError if a field occurs twice."""
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object. The default decoder would silently keep the last duplicate."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        raise ValueError("a field occurs twice")
+        raise ValueError("duplicate key")
     return fields
 
 
-JSON = json.JSONDecoder(object_pairs_hook=create_object)
+JSON = json.JSONDecoder(object_pairs_hook=_reject_duplicate_keys)
 
 
 # Increments and idempotency keys.
@@ -168,26 +154,21 @@ def parse_dot(text: str) -> Dot:
     try:
         return parse_increment_id(text)
     except ValueError:
-        raise HttpError(
-            400, "the id of an increment is the UUID that POST /increment returned"
-        ) from None
+        raise HttpError(400, "an increment id must be a UUID from POST /increment") from None
 
 
 def parse_after(query: Query) -> list[Dot]:
-    """Return the increments that a read must include.  Their ids are separated by commas."""
+    """Parse the comma-separated ids of the increments that a read must include."""
     if "after" not in query:
         return []
     return [parse_dot(text) for text in query["after"].split(",")]
 
 
-def parse_idempotency_key(request: Request) -> str | None:
-    """Return the Idempotency-Key of a request, or None."""
-    key = request.headers.get("idempotency-key")
-    if key is None:
-        return None
-    match = KEY.match(key)
+def parse_idempotency_key(header: str) -> str:
+    """Return the key in an Idempotency-Key header, without surrounding quotes."""
+    match = KEY.match(header)
     if match is None:
-        raise HttpError(400, "an Idempotency-Key has 1 to 255 visible ASCII characters")
+        raise HttpError(400, "Idempotency-Key must be 1 to 255 visible ASCII characters")
     return match[2]
 
 
@@ -199,22 +180,22 @@ def parse_last(query: Query, name: str) -> int | None:
     if "last" not in query:
         return None
     if "@" not in name:
-        raise HttpError(400, f"last needs a counter with windows, such as {name}@1h")
+        raise HttpError(400, f"last requires a windowed counter, such as {name}@1h")
     return parse_integer(query, "last", parse_series(name).keep + 1)
 
 
-def parse_integer(query: Query, name: str, most: int) -> int | None:
-    """Return an integer parameter from 1 to `most`, or None if it is missing."""
+def parse_integer(query: Query, name: str, maximum: int) -> int | None:
+    """Return an integer parameter from 1 to `maximum`, or None if it is missing."""
     text = query.get(name)
     if text is None:
         return None
-    if not POSITIVE_INTEGER.match(text) or int(text) > most:
-        raise HttpError(400, f"{name} must be an integer from 1 to {most}")
+    if not POSITIVE_INTEGER.match(text) or int(text) > maximum:
+        raise HttpError(400, f"{name} must be an integer from 1 to {maximum}")
     return int(text)
 
 
 def parse_choice(query: Query, name: str, choices: Sequence[str]) -> str:
-    """Return a parameter that must be one of `choices`.  The first one is the default."""
+    """Return a parameter that must be one of `choices`, defaulting to the first."""
     choice = query.get(name, choices[0])
     if choice not in choices:
         raise HttpError(400, f"{name} must be one of {', '.join(choices)}")
@@ -222,16 +203,12 @@ def parse_choice(query: Query, name: str, choices: Sequence[str]) -> str:
 
 
 def parse_timeout(query: Query, allowed_with: Sequence[str]) -> float:
-    """Return the timeout in seconds.
-
-    It is only allowed together with one of the parameters `allowed_with`, for which the
-    request may have to wait.
-    """
+    """Return the timeout in seconds. It must accompany one of `allowed_with`."""
     text = query.get("timeout")
     if text is None:
         return DEFAULT_TIMEOUT_S
     if query.keys().isdisjoint(allowed_with):
-        raise HttpError(400, f"timeout needs {' or '.join(allowed_with)}")
+        raise HttpError(400, f"timeout requires {' or '.join(allowed_with)}")
     if not SECONDS.match(text) or float(text) > MAX_TIMEOUT_S:
         raise HttpError(
             400, f"timeout must be a number of seconds from 0 to {MAX_TIMEOUT_S:.0f}"

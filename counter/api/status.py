@@ -1,4 +1,4 @@
-"""Handlers about the node itself: its peers, its health, its API and its web page."""
+"""Handlers that describe the node: peers, health checks, the index and the dashboard."""
 
 import base64
 import hashlib
@@ -6,11 +6,11 @@ import time
 from pathlib import Path
 
 from counter import __version__
-from counter.api.handlers import AppContext, format_json
+from counter.api.handlers import AppContext, Request, json_response
 from counter.api.metrics import count_unconfirmed
-from counter.api.parameters import Query, check_name
+from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
-from counter.http.http1 import HttpError, Request, format_response, stopping
+from counter.http.protocol import HttpError, Response, stopping
 
 FOLDER = Path(__file__).parent
 OPENAPI = (FOLDER / "openapi.json").read_text().replace("VERSION", __version__)
@@ -32,45 +32,45 @@ CONTENT_SECURITY_POLICY = (
     " img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none';"
     " frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-PAGE_HEADERS = [
+PAGE_HEADERS = (
     ("Content-Security-Policy", CONTENT_SECURITY_POLICY),
     ("X-Content-Type-Options", "nosniff"),
     ("Referrer-Policy", "no-referrer"),
     ("Cache-Control", "no-cache"),
-]
+)
 
 
-def show_peers(node: AppContext, request: Request, query: Query, _: str) -> bytes:
-    """Describe this node and its peers, and perhaps a counter: GET /peers."""
-    may_write = node.tokens.require_grant(request).may_write
+def show_peers(request: Request) -> Response:
+    """GET /peers: describe this node and its peers, optionally with one counter's value."""
+    app, query = request.app, request.query
     data = None
-    if node.store is not None:
-        data = node.store.status()._asdict()
-    own = node.cluster.members.own
+    if app.store is not None:
+        data = app.store.status()._asdict()
+    own = app.cluster.members.own
     description = {
         "id": own.id,
         "address": own.address,
-        "uptime_s": round(time.time() - node.started_at, 1),
+        "uptime_s": round(time.time() - app.started_at, 1),
         "version": __version__,
-        "cluster": node.config.cluster,
-        "may_write": may_write and not node.config.read_only_page,
+        "cluster": app.config.cluster,
+        "may_write": request.grant.may_write and not app.config.read_only_page,
         "data": data,
     }
-    peers = [describe_peer(node, peer) for peer in node.cluster.members.known()]
+    peers = [describe_peer(app, peer) for peer in app.cluster.members.known()]
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
         check_name(query["count"])
-        fields["count"] = node.counter.value(query["count"], node.now())
-    return format_json(fields)
+        fields["count"] = app.counter.value(query["count"], app.now())
+    return json_response(fields)
 
 
-def describe_peer(node: AppContext, peer: Peer) -> dict[str, object]:
+def describe_peer(app: AppContext, peer: Peer) -> dict[str, object]:
     fields: dict[str, object] = {
         "id": peer.member.id,
         "address": peer.member.address,
         "state": "active",
         "silent_s": round(time.monotonic() - peer.heard_at, 3),
-        "unconfirmed": count_unconfirmed(node, peer),
+        "unconfirmed": count_unconfirmed(app, peer),
         "version": peer.version or None,
         "skew_s": round(peer.ahead_s, 3),
     }
@@ -80,38 +80,39 @@ def describe_peer(node: AppContext, peer: Peer) -> dict[str, object]:
     return fields
 
 
-def forget_peer(node: AppContext, request: Request, _: Query, id: str) -> bytes:
-    """Treat a lost peer as one that has left: POST /peers/ID/forget."""
-    node.tokens.require_grant(request).check([""])  # refuses a token with a prefix
-    if not node.cluster.members.forget(id, time.monotonic()):
+def forget_peer(request: Request) -> Response:
+    """POST /peers/ID/forget: treat a dead peer as if it had left."""
+    request.grant.check_write([""])  # rejects tokens that are limited to a prefix
+    if not request.app.cluster.members.forget(request.name, time.monotonic()):
         raise HttpError(404, "no lost peer has this id; GET /peers lists all peers")
-    return format_json({"id": id, "state": "left"})
+    return json_response({"id": request.name, "state": "left"})
 
 
-def check_health(_: AppContext, *__: object) -> bytes:
-    """Tell that the process is running: GET /healthz."""
-    return format_json({"status": "alive"})
+def check_health(request: Request) -> Response:
+    """GET /healthz: report that the process is alive."""
+    return json_response({"status": "alive"})
 
 
-def check_readiness(node: AppContext, *_: object) -> bytes:
-    """Tell whether the node has joined the cluster: GET /readyz."""
-    if node.waiters.is_closed:
+def check_readiness(request: Request) -> Response:
+    """GET /readyz: report whether the node has joined the cluster and caught up."""
+    app = request.app
+    if app.waiters.is_closed:
         raise stopping()
-    if node.cluster.joining.waits_for:
-        addresses = ", ".join(node.cluster.joining.waits_for)
+    if app.cluster.joining.waits_for:
+        addresses = ", ".join(app.cluster.joining.waits_for)
         detail = f"this node is not ready: it waits for {addresses}; its log tells more"
         raise HttpError(503, detail, cause="not-ready")
-    fields: dict[str, object] = {"status": "ready", "alone": not node.cluster.members.known()}
-    if node.store is not None:
-        fields["data"] = "ok" if node.store.status().ok else "failing"
-    return format_json(fields)
+    fields: dict[str, object] = {"status": "ready", "alone": not app.cluster.members.known()}
+    if app.store is not None:
+        fields["data"] = "ok" if app.store.status().ok else "failing"
+    return json_response(fields)
 
 
-def show_openapi(_: AppContext, *__: object) -> bytes:
-    """Return the description of this API: GET /openapi.json."""
-    return format_response(200, OPENAPI)
+def show_openapi(request: Request) -> Response:
+    """GET /openapi.json: return the OpenAPI description."""
+    return Response(200, OPENAPI.encode())
 
 
-def show_page(_: AppContext, *__: object) -> bytes:
-    """Return the web page of the node: GET /."""
-    return format_response(200, PAGE, "text/html; charset=utf-8", PAGE_HEADERS)
+def show_index(request: Request) -> Response:
+    """GET /: return the dashboard."""
+    return Response(200, PAGE.encode(), PAGE_HEADERS, "text/html; charset=utf-8")

@@ -1,65 +1,64 @@
-"""The tokens of clients (--token-file).
+"""Bearer tokens for clients (--token-file, RFC 6750).
 
-Each line of the file is `read TOKEN` or `write TOKEN [PREFIX]`.  With a prefix, the client may
-only change counters whose names begin with it.
+Each line of the file is `read TOKEN` or `write TOKEN [PREFIX]`. A prefix limits writes to
+counters whose names start with it.
 """
 
 import hashlib
 import re
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 
-from counter.http.http1 import HttpError, Request
+from counter.http.protocol import HttpError
 from counter.runtime.files import read_private_file
 
 TOKEN = re.compile(r"[A-Za-z0-9._~+/-]{1,512}=*\Z")
 AUTHORIZATION = re.compile(r"bearer +([A-Za-z0-9._~+/-]+=*)\Z", re.IGNORECASE)
 
 
-class Grant(NamedTuple):
-    """The rights of a client: one line of the token file."""
+@dataclass(frozen=True)
+class Grant:
+    """The permissions of one token."""
 
     token_hash: str
     may_write: bool
-    prefix: str  # of the counters that the client may change
+    prefix: str  # writable counter names start with this
 
-    def check(self, names: Iterable[str]) -> None:
+    def check_write(self, names: Iterable[str]) -> None:
         """Raise HttpError unless the client may change these counters."""
         if not self.may_write:
-            raise HttpError(403, "this token is only for reading", cause="not-allowed")
+            raise HttpError(403, "this token is read-only", cause="not-allowed")
         for name in names:
             if not name.startswith(self.prefix):
-                detail = (
-                    f"this token may change only counters whose names begin with {self.prefix}"
-                )
+                detail = f"this token can only change counters that start with {self.prefix}"
                 raise HttpError(403, detail, cause="not-allowed")
 
-    def make_private_key(self, key: str) -> str:
-        """Return a form of an idempotency key that no other client can use.
+    def scope_key(self, key: str) -> str:
+        """Make an idempotency key private to this token.
 
-        Otherwise a client could repeat the request of another one, and see its result.
+        Otherwise one client could replay another's request and see its result.
         """
-        if self is EVERYTHING:
+        if self is FULL_ACCESS:
             return key
         return hash_text(f"{self.token_hash} {key}")
 
 
-# The rights of every client if there is no token file.
-EVERYTHING = Grant(token_hash="", may_write=True, prefix="")
+# Applies when no token is required.
+FULL_ACCESS = Grant(token_hash="", may_write=True, prefix="")
 
 
 class Tokens:
-    """The tokens in a file.  Without a path, no client needs a token."""
+    """The tokens in the file at `path`. An empty path disables authentication."""
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._grants: dict[str, Grant] = {}  # by the hash of the token
+        self._grants: dict[str, Grant] = {}  # keyed by token hash
 
     def read(self) -> None:
-        """Read the file.
+        """Load or reload the file.
 
-        Raises ValueError, with a message for the operator, if the file cannot be used.  Then
-        the former tokens stay valid.
+        Raises:
+            ValueError: The file is invalid. The previous tokens remain in effect.
         """
         text = read_private_file(self._path).decode(errors="replace")
         grants = {}
@@ -71,36 +70,36 @@ class Tokens:
             raise ValueError(f"{self._path} has no tokens; write lines such as: read TOKEN")
         self._grants = grants
 
-    def find_grant(self, request: Request) -> Grant | None:
-        """Return the rights of a client, or None if it has not sent a valid token."""
+    def find_grant(self, headers: Mapping[str, str]) -> Grant | None:
+        """Return a request's permissions, or None if its headers carry no valid token."""
         if not self._path:
-            return EVERYTHING
-        match = AUTHORIZATION.match(request.headers.get("authorization", ""))
+            return FULL_ACCESS
+        match = AUTHORIZATION.match(headers.get("authorization", ""))
         if match is None:
             return None
-        # The time for finding a hash tells nothing about the tokens.
+        # Looking up a hash leaks nothing about the tokens through timing.
         return self._grants.get(hash_text(match[1]))
 
-    def require_grant(self, request: Request) -> Grant:
-        """Return the rights of a client.  Raises HttpError if it has no valid token."""
-        grant = self.find_grant(request)
+    def require_grant(self, headers: Mapping[str, str]) -> Grant:
+        """Return a request's permissions. Raises HttpError if it has no valid token."""
+        grant = self.find_grant(headers)
         if grant is None:
-            detail = "this needs a valid token in the header Authorization: Bearer TOKEN"
-            headers = [("WWW-Authenticate", 'Bearer realm="counter"')]
-            raise HttpError(401, detail, headers, cause="token-missing")
+            detail = "a valid token is required: send Authorization: Bearer TOKEN"
+            challenge = ("WWW-Authenticate", 'Bearer realm="counter"')
+            raise HttpError(401, detail, (challenge,), cause="token-missing")
         return grant
 
 
-def parse_grant(words: list[str], place: str) -> Grant:
-    """Return the grant in a line.  Raises ValueError, with its place in the file."""
+def parse_grant(words: list[str], location: str) -> Grant:
+    """Parse one line of the token file. Raises ValueError, prefixed with `location`."""
     role = words[0]
     if (role, len(words)) not in (("read", 2), ("write", 2), ("write", 3)):
-        raise ValueError(f"{place}: a line is read TOKEN, or write TOKEN [PREFIX]")
+        raise ValueError(f"{location}: expected read TOKEN or write TOKEN [PREFIX]")
     token = words[1]
     prefix = "".join(words[2:])
     if not TOKEN.match(token):
         raise ValueError(
-            f"{place}: a token has 1 to 512 of the characters A-Z a-z 0-9 . _ ~ + / -"
+            f"{location}: a token must be 1 to 512 characters from A-Z a-z 0-9 . _ ~ + / -"
         )
     return Grant(hash_text(token), may_write=role == "write", prefix=prefix)
 

@@ -1,272 +1,305 @@
-"""A threaded HTTP server.
+"""A ThreadingHTTPServer and its request handler.
 
-Each connection has its own thread.  The thread reads a request, calls the handler, sends
-the response and reads the next request.  A handler may therefore block: it keeps only its
-own client waiting.
+Each connection has its own thread, so the application may block without delaying other
+clients. Every override says what the standard library does unsafely or not at all.
 """
 
 import contextlib
+import errno
 import logging
 import socket
 import ssl
-import struct
+import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
-from http.server import ThreadingHTTPServer
-from socketserver import BaseRequestHandler, TCPServer
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from io import BufferedReader
+from socketserver import TCPServer
+from time import monotonic, sleep, time
 from typing import Any
 
-from counter.http.http1 import HttpError, Request, format_error, overloaded
-from counter.http.reader import RECEIVE_SIZE, RequestReader
+from counter.http.connections import ConnectionTable, Phase
+from counter.http.protocol import (
+    BodyReader,
+    HttpError,
+    RequestHead,
+    Response,
+    Stream,
+    format_head,
+    read_head,
+)
 from counter.runtime.tls import Certificates
 
 log = logging.getLogger("counter.http")
 
-IDLE_TIMEOUT_S = 620  # load balancers close idle connections after 600 s, and should be first
-SEND_TIMEOUT_S = 30
-HANDSHAKE_TIMEOUT_S = 10.0
+DEADLINE_CHECK_INTERVAL_S = 0.5
 LINGER_S = 1.0
-EXTRA_CONNECTIONS = 64  # for important requests when all other connections are taken
-ACCEPT_THREADS = 4
-ACCEPT_PAUSE_S = 0.05  # after an error
+SHORTAGE_PAUSE_S = 0.002  # lets an evicted connection release its thread and descriptor
+TLS_HANDSHAKE = 0x16  # the first byte that a TLS client sends
 
-# Either a whole response, or its pieces, which are sent as soon as they are available.  The
-# first piece is the head.  The handler should yield an empty piece from time to time: the
-# server then checks whether the client is still there.
-Response = bytes | Iterator[bytes]
-
-# Takes the largest size of the body in bytes.  Returns the body, or raises HttpError.
-ReadBody = Callable[[int], bytes]
-
-# Takes a request without its body.  The handler first checks the request, and then reads the
-# body.  If it does not read the body, the connection ends after the response.
-Handler = Callable[[Request, ReadBody], Response]
+# Called concurrently, before the body is read, so that rejecting a request costs nothing for
+# its body. If the application does not call read_body(), the connection is closed.
+Application = Callable[[RequestHead, "RequestHandler"], Response]
 
 
 class Server(ThreadingHTTPServer):
-    """Accept connections and answer their requests.
+    """Listens on an address and passes each request to an application.
 
-    If all `max_connections` are taken, the server closes the connection that has been idle for
-    the longest time.  If none is idle, it accepts some extra connections, for one request
-    each.  The handler decides which of these requests are important enough.
+    Args:
+        host: A host name or IP address. "::" means every IPv4 and IPv6 address.
+        port: 0 picks a free port.
+        max_connections: The number of regular slots in the connection table.
+        tls: The certificates for HTTPS, or None for plain HTTP.
 
-    Raises OSError if the address is not available.
+    Raises:
+        OSError: The address is unavailable.
     """
 
     request_queue_size = 1024  # the default of 5 resets connections under load
-    allow_reuse_port = False  # some versions of Python let two servers share one port
+    allow_reuse_port = False  # some Python versions would let two nodes share a port
+    application: Application
 
     def __init__(
-        self,
-        host: str,
-        port: int,
-        max_connections: int,
-        tls: Certificates | None,
+        self, host: str, port: int, max_connections: int, tls: Certificates | None
     ) -> None:
         self.tls = tls
-        self.handler: Handler
-        self.is_stopping = False
-        self._max_connections = max_connections
-        self._closed = threading.Condition()  # guards the set; notified when a connection ends
-        self.connections: set[Connection] = set()
+        self.connections = ConnectionTable(max_connections)
+        self._deadlines_checked_at = monotonic()
+        self._thread = threading.Thread(target=self.serve_forever, name="accept", daemon=True)
 
-        found = socket.getaddrinfo(
-            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
-        self.address_family, _, _, _, resolved = min(found)  # IPv4 comes first
-        super().__init__((str(resolved[0]), port), Connection)
+        if host == "::" and not socket.has_dualstack_ipv6():
+            host = "0.0.0.0"
+        addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        self.address_family, _, _, _, address = min(addresses)  # prefers IPv4
+        super().__init__((str(address[0]), port), RequestHandler)
         self.host = str(self.server_address[0])
         self.port = int(self.server_address[1])
 
-    def server_bind(self) -> None:
-        TCPServer.server_bind(self)  # HTTPServer would look up the name of this host in DNS
-
-    def start(self, handler: Handler) -> None:
-        """Start to accept connections.
-
-        The handler returns the response to a request, or raises HttpError.  Many threads call
-        it at the same time.
-        """
-        self.handler = handler
-        # Under load, a thread that accepts connections competes with all threads that serve
-        # them.  A single one would get too little processor time.
-        for number in range(ACCEPT_THREADS):
-            name = f"accept-{number}"
-            threading.Thread(target=self._accept_connections, name=name, daemon=True).start()
-
-    def _accept_connections(self) -> None:
-        while not self.is_stopping:
-            try:
-                connection, address = self.get_request()
-                self.process_request(connection, address)  # starts its thread
-            except OSError:  # no file descriptor is left, or stop() has closed the socket
-                time.sleep(ACCEPT_PAUSE_S)
-            except RuntimeError:  # no thread can be started
-                self.shutdown_request(connection)
-                time.sleep(ACCEPT_PAUSE_S)
-
-    def handle_error(self, request: object, client_address: Any) -> None:
-        log.exception("serving a connection failed: client=%s", client_address[0])
-
-    def register(self, connection: "Connection") -> bool:
-        """Add a new connection.  Returns False if there is no room for it."""
-        with self._closed:
-            if len(self.connections) >= self._max_connections:
-                idle = [other for other in self.connections if other.is_idle()]
-                if idle:
-                    longest_idle = min(idle, key=lambda other: other.reader.idle_since)
-                    longest_idle.reader.stop()
-                    self.connections.remove(longest_idle)
-                connection.is_extra = len(self.connections) >= self._max_connections
-            if len(self.connections) >= self._max_connections + EXTRA_CONNECTIONS:
-                return False
-            self.connections.add(connection)
-            if self.is_stopping:
-                connection.reader.stop()
-        return True
-
-    def unregister(self, connection: "Connection") -> None:
-        with self._closed:
-            self.connections.discard(connection)
-            self._closed.notify_all()
+    def start(self, application: Application) -> None:
+        """Run serve_forever() in a background thread."""
+        self.application = application
+        self._thread.start()
 
     def stop(self, timeout_s: float) -> bool:
-        """Stop accepting connections and finish the current requests.
-
-        Returns False if some requests are still running after `timeout_s`.
-        """
-        self.is_stopping = True
+        """Stop listening and finish the requests in progress. Returns False on timeout."""
+        # Closing the listener resets the connections in its backlog, so accept them first.
+        backlog = []
         with contextlib.suppress(OSError):
-            self.socket.shutdown(socket.SHUT_RDWR)  # wakes the threads that accept connections
+            for _ in range(2 * self.request_queue_size):
+                backlog.append(self.socket.accept())
+        with contextlib.suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)  # also wakes serve_forever()
+        if self._thread.is_alive():
+            self.shutdown()
+            self._thread.join()
         self.server_close()
-        with self._closed:
-            for connection in self.connections:
-                connection.reader.stop()
-            return self._closed.wait_for(lambda: not self.connections, timeout_s)
+        for sock, address in backlog:
+            self.process_request(sock, address)
+        return self.connections.drain(timeout_s)
+
+    def server_bind(self) -> None:
+        """Bind dual-stack, and skip HTTPServer's reverse DNS lookup, which can hang."""
+        if self.server_address[0] == "::":
+            self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, False)
+        TCPServer.server_bind(self)
+        self.socket.setblocking(False)  # so that stop() can empty the backlog
+
+    def get_request(self) -> tuple[socket.socket, Any]:
+        """Accept a connection. The base class would spin when file descriptors run out."""
+        try:
+            return self.socket.accept()
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM):
+                self._shed_load()
+            raise
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        """Start a thread for a connection. The base class has no connection limit."""
+        if not self.connections.admit(request):
+            self.shutdown_request(request)
+            return
+        try:
+            super().process_request(request, client_address)
+        except (RuntimeError, MemoryError):  # cannot start another thread
+            self.shutdown_request(request)
+            self._shed_load()
+
+    def _shed_load(self) -> None:
+        self.connections.evict()
+        sleep(SHORTAGE_PAUSE_S)
+
+    def shutdown_request(self, request: Any) -> None:
+        """Free a connection's slot and close it."""
+        self.connections.remove(request)
+        request.close()
+
+    def service_actions(self) -> None:
+        """Enforce deadlines. serve_forever() calls this at least twice a second."""
+        now = monotonic()
+        if now - self._deadlines_checked_at >= DEADLINE_CHECK_INTERVAL_S:
+            self._deadlines_checked_at = now
+            self.connections.expire(now)
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """Log bugs only. The base class prints a traceback whenever a client disconnects."""
+        if not isinstance(sys.exc_info()[1], OSError):
+            log.exception("connection failed: client=%s", client_address[0])
 
 
-class Connection(BaseRequestHandler):
-    """Serve the requests of one connection, one after the other."""
+class RequestHandler(BaseHTTPRequestHandler):
+    """Serves the requests on one connection.
 
+    Attributes:
+        has_certificate: The client presented a valid TLS certificate.
+        slot: This connection's entry in the server's connection table.
+    """
+
+    disable_nagle_algorithm = True
     server: Server
+    rfile: BufferedReader
 
     def setup(self) -> None:
-        self._socket: socket.socket = self.request  # replaced by an SSLSocket if there is TLS
-        self._has_certificate = False
-        self.is_extra = False
-        self._is_stream = False  # the response has no end
-        self.reader = RequestReader(self._socket)
-
-    def is_idle(self) -> bool:
-        """Return whether no request has begun, or a stream has lost its client.
-
-        Other requests keep their connection when the client leaves, because their threads may
-        still wait for a long time.
-        """
-        return self.reader.is_idle or (self._is_stream and self.reader.is_disconnected())
+        """Wrap the socket for TLS, leaving the handshake to handle()."""
+        self.slot = self.server.connections[self.request]
+        self.has_certificate = False
+        self.command = self.request_version = ""
+        self._accepted_socket = self.request
+        self.request.setblocking(True)  # on BSD it inherits the listener's mode
+        self._is_tls = self.request.recv(1, socket.MSG_PEEK) == bytes([TLS_HANDSHAKE])
+        if self._is_tls and self.server.tls:
+            self.request = self.slot.socket = self.server.tls.server.wrap_socket(
+                self.request, server_side=True, do_handshake_on_connect=False
+            )
+        super().setup()
 
     def handle(self) -> None:
-        # An OSError means that the client has disconnected or that a timeout has expired.
-        with contextlib.suppress(OSError):
-            self._set_socket_options()
-            if self.server.register(self):
-                if self.server.tls is not None:
-                    self._start_tls(self.server.tls.server)
-                while self._serve_request():
-                    pass
-            elif self.server.tls is None:  # a TLS client could not read the answer
-                self._send_last(format_error(overloaded()))
+        """Complete the TLS handshake here, where a slow client cannot block accept()."""
+        if self._is_tls != bool(self.server.tls):
+            scheme = "https" if self.server.tls else "http"
+            self.send_error(400, f"this port serves {scheme.upper()} only: use {scheme}://")
+            return
+        if self._is_tls:
+            try:
+                self.connection.do_handshake()
+            except ssl.SSLError as error:
+                client = self.address_string()
+                log.warning("TLS handshake failed: client=%s reason=%s", client, error.reason)
+                return
+            self.has_certificate = self.connection.getpeercert(binary_form=True) is not None
+        super().handle()
 
     def finish(self) -> None:
-        self.server.unregister(self)  # first, because other threads use registered connections
-        self._socket.close()
+        """Close the TLS socket too, which the server does not know about."""
+        self.server.connections.remove(self._accepted_socket)
+        super().finish()
+        self.connection.close()
 
-    def _set_socket_options(self) -> None:
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # The kernel enforces these timeouts.  socket.settimeout() would cost a system call
-        # for every recv() and send().
-        receive_timeout = struct.pack("ll", IDLE_TIMEOUT_S, 0)
-        send_timeout = struct.pack("ll", SEND_TIMEOUT_S, 0)
-        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, receive_timeout)
-        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, send_timeout)
-
-    def _start_tls(self, context: ssl.SSLContext) -> None:
-        first_byte = self._socket.recv(1, socket.MSG_PEEK)
-        if first_byte != b"\x16":
-            error = HttpError(400, "this port speaks TLS, not plain HTTP: use https://")
-            self._send_last(format_error(error))
-            raise ConnectionError("no TLS handshake")
-        tls_socket = context.wrap_socket(
-            self._socket, server_side=True, do_handshake_on_connect=False
-        )
-        self._socket = tls_socket
-        self.reader = RequestReader(tls_socket)  # now, so that stop() can end the handshake
-        tls_socket.settimeout(HANDSHAKE_TIMEOUT_S)
+    def parse_request(self) -> bool:
+        """Parse strictly. The base class accepts malformed headers and rewrites paths."""
+        line = self.raw_requestline  # type: ignore[attr-defined]
+        if line == b"\r\n":  # some clients send one after a body (RFC 9112 section 2.2)
+            self.close_connection = self.slot.interruption is not None
+            return False
+        self.slot.state = (Phase.READING, monotonic())
         try:
-            tls_socket.do_handshake()
-        except ssl.SSLError as error:
-            client, *_ = self.client_address
-            log.warning("TLS handshake failed: client=%s reason=%s", client, error.reason)
-            raise
-        tls_socket.settimeout(IDLE_TIMEOUT_S)  # OpenSSL ignores the timeouts of the kernel
-        self._has_certificate = tls_socket.getpeercert(binary_form=True) is not None
-
-    # Answering requests.
-
-    def _serve_request(self) -> bool:
-        """Read a request and answer it.  Returns whether another one may follow."""
-        try:
-            request = self.reader.read_head()
+            head = self._head = read_head(line, self.rfile)
         except HttpError as error:
-            self._send_last(format_error(error))
+            self.command = ""
+            self._send_and_close((self.slot.interruption or error).to_response())
             return False
-        if request is None:
-            return False
-        if self._has_certificate:
-            request = request._replace(has_certificate=True)
-        if self.is_extra:
-            request = request._replace(is_extra=True, keep_alive=False)
-
-        response = self._respond(request)
-        if not isinstance(response, bytes):
-            self._send_pieces(response, only_head=request.method == "HEAD")
-            return False
-        if request.method == "HEAD":
-            end_of_head = response.index(b"\r\n\r\n") + 4
-            response = response[:end_of_head]
-        if self.reader.has_body or not request.keep_alive or self.server.is_stopping:
-            self._send_last(response)
-            return False
-        self._socket.sendall(response)
+        self.command = head.method
+        self._has_unread_body = head.content_length != 0
         return True
 
-    def _respond(self, request: Request) -> Response:
+    def read_body(self, max_bytes: int) -> bytes:
+        """Read the current request's body. The base class cannot decode chunked bodies.
+
+        Raises:
+            HttpError: The body is malformed, too slow, or larger than `max_bytes`.
+        """
+        length = self._head.content_length
         try:
-            return self.server.handler(request, self.reader.read_body)
+            if "expect" in self._head.headers and (length or 0) <= max_bytes:
+                self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            self.slot.state = (Phase.READING, monotonic())
+            body = BodyReader(self.rfile, max_bytes).read(length)
         except HttpError as error:
-            return format_error(error)
-        except Exception:  # a bug in the handler must not end the connection
-            log.exception("request failed: %s %s", request.method, request.path)
-            return format_error(HttpError(500, "internal error; see the log of this node"))
+            raise self.slot.interruption or error from None
+        except OSError:
+            raise HttpError(400, "the connection failed during the request") from None
+        self.slot.state = (Phase.HANDLING, monotonic())
+        self._has_unread_body = False
+        return body
 
-    def _send_pieces(self, pieces: Iterator[bytes], only_head: bool) -> None:
-        self._is_stream = True
-        for piece in pieces:
-            if piece:
-                self._socket.sendall(piece)
-            if only_head or (not piece and self.reader.is_disconnected()):
-                return
+    def reserve_stream(self) -> None:
+        """Call before returning a stream. Raises HttpError if too many are open."""
+        self.server.connections.reserve_stream(self.slot)
 
-    def _send_last(self, response: bytes) -> None:
-        """Send a response and end the connection."""
-        # This header tells the client that the connection ends.
-        response = response.replace(b"\r\n", b"\r\nConnection: close\r\n", 1)
-        self._socket.sendall(response)
-        # Closing the connection while the client is still sending would reset it, and the
-        # client might never see the response (RFC 9112 section 9.6).  So wait a moment.
-        self._socket.shutdown(socket.SHUT_WR)
-        self._socket.settimeout(LINGER_S)
-        deadline = time.monotonic() + LINGER_S
-        while time.monotonic() < deadline and self._socket.recv(RECEIVE_SIZE):
+    def respond(self) -> None:
+        """Pass the current request to the application and send its response."""
+        head, slot = self._head, self.slot
+        slot.state = (Phase.HANDLING, monotonic())
+        response = self.server.application(head, self)
+        if (
+            not head.keep_alive
+            or self._has_unread_body  # it would be mistaken for the next request
+            or slot.is_streaming
+            or slot.is_overflow
+            or slot.interruption
+        ):
+            self._send_and_close(response)
+            return
+        if head.version == "HTTP/1.0":
+            response.headers += (("Connection", "keep-alive"),)
+        self._send(response)
+        self.close_connection = False
+        slot.state = (Phase.IDLE, monotonic())
+
+    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
+
+    def send_error(
+        self, code: int, message: str | None = None, explain: str | None = None
+    ) -> None:
+        """Send a problem document. The base class sends HTML."""
+        self._send_and_close(HttpError(code, message or self.responses[code][1]).to_response())
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Use the logging module. The base class writes directly to stderr."""
+        log.debug(format, *args)
+
+    def _send(self, response: Response) -> None:
+        head = format_head(response, time())
+        if self.command == "HEAD":
+            self._write(head)
+        elif isinstance(response.body, bytes):
+            self._write(head + response.body)  # one system call and one packet
+        else:
+            self._write(head)
+            self._stream(response.body)
+
+    def _stream(self, chunks: Stream) -> None:
+        self.slot.state = (Phase.HANDLING, monotonic())
+        with contextlib.closing(chunks):
+            for chunk in chunks:
+                if chunk:
+                    self._write(chunk)
+                    self.slot.state = (Phase.HANDLING, monotonic())
+                elif self.slot.is_abandoned():
+                    return
+
+    def _write(self, data: bytes) -> None:
+        self.slot.state = (Phase.WRITING, monotonic())
+        self.connection.sendall(data)
+
+    def _send_and_close(self, response: Response) -> None:
+        self.close_connection = True
+        response.headers += (("Connection", "close"),)
+        self._send(response)
+        # Closing with unread input resets the connection, which can destroy the response
+        # before the client reads it. Discard input for a moment (RFC 9112 section 9.6).
+        self.slot.state = (Phase.IDLE, monotonic())
+        self.connection.shutdown(socket.SHUT_WR)
+        self.connection.settimeout(LINGER_S)
+        deadline = monotonic() + LINGER_S
+        while monotonic() < deadline and self.connection.recv(64 * 1024):
             pass

@@ -110,7 +110,7 @@ def test_the_state_of_peers_and_of_the_data_file_are_metrics(start_node, tmp_pat
 )
 def test_a_duration_is_in_its_bucket_and_in_all_larger_ones(duration_s, bucket):
     times = RequestTimes()
-    times.add("/count", 200, duration_s)
+    times.observe("/count", 200, duration_s)
     metrics = read_metrics(times.format())
     name = "counter_http_request_duration_seconds"
     bounds = [bound for key, *_, bound in metrics if key == f"{name}_bucket"]

@@ -6,7 +6,7 @@ from urllib.parse import quote
 import jsonschema
 import pytest
 
-from counter.api.routes import FORGET_PATH, MESSAGE_PATH, PATHS, PATHS_WITH_COUNTER
+from counter.api.routes import FORGET_PATH, INTERNAL_PATHS, PATHS, PATHS_WITH_COUNTER
 from counter.api.status import OPENAPI
 from tests.helpers import run_node
 
@@ -67,7 +67,7 @@ def test_every_route_is_described_with_its_parameters():
             described[method.upper(), path] = in_query
 
     expected = {}
-    for path in PATHS.keys() - {"/", FORGET_PATH, MESSAGE_PATH}:  # for people and for nodes
+    for path in PATHS.keys() - {"/", FORGET_PATH, *INTERNAL_PATHS}:  # for people and for nodes
         for method, route in PATHS[path].items():
             expected[method, path.replace("ID", "{id}")] = set(route.parameters)
             if path in PATHS_WITH_COUNTER:

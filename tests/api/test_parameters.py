@@ -3,12 +3,11 @@
 import pytest
 
 from counter.api.parameters import parse_amount
-from counter.http.http1 import HttpError, Request
+from counter.http.protocol import HttpError
 
 
 def parse(body="", **query):
-    request = Request("POST", "/increment", "", {}, body.encode(), keep_alive=True)
-    return parse_amount(request, query, "amount", default=1, may_be_zero=False)
+    return parse_amount(body.encode(), query, "amount", default=1, allow_zero=False)
 
 
 @pytest.mark.parametrize(

@@ -99,10 +99,10 @@ def test_a_wrong_file_changes_nothing(node, token_file):
     "content, message",
     [
         ("", "has no tokens"),
-        ("read a\nadmin b", "line 2: a line is read TOKEN, or write TOKEN"),
-        ("read a shop.", "line 1: a line is"),
-        ("write a shop. more", "line 1: a line is"),
-        ("read a,b", "line 1: a token has 1 to 512 of"),
+        ("read a\nadmin b", "line 2: expected read TOKEN or write TOKEN"),
+        ("read a shop.", "line 1: expected"),
+        ("write a shop. more", "line 1: expected"),
+        ("read a,b", "line 1: a token must be 1 to 512"),
     ],
 )
 def test_a_line_is_read_token_or_write_token_with_a_prefix(token_file, content, message):

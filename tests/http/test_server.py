@@ -1,119 +1,180 @@
-"""The server answers all its clients, and none of them can hold up the others."""
+"""The server keeps serving, whatever individual clients do."""
 
+import contextlib
 import socket
 import threading
+import time
 from unittest.mock import Mock
 
 import pytest
 
-from counter.http.http1 import format_response
+from counter.http import connections
+from counter.http.connections import Phase
+from counter.http.protocol import HttpError, Response
 from counter.http.server import Server
 from tests.helpers import DEADLINE_S, wait_until
 
 
-def echo(request, read_body):
-    """A handler that answers with the path and the body."""
-    if request.path == "/stream":
-        return iter([b"HTTP/1.1 200 OK\r\n\r\n", b"", b"first ", b"second"])
-    return format_response(200, request.path.encode() + read_body(100))
+def idle_stream():
+    while True:
+        yield b""
+        time.sleep(0.01)
+
+
+def echo(head, connection):
+    """Respond with the path and the body, except on a few special paths."""
+    try:
+        match head.path:
+            case "/stream":
+                connection.reserve_stream()
+                return Response(200, (chunk for chunk in [b"", b"first ", b"second"]))
+            case "/forever":
+                connection.reserve_stream()
+                return Response(200, idle_stream())
+            case "/large":
+                return Response(200, bytes(2**25))
+        return Response(200, head.path.encode() + connection.read_body(100))
+    except HttpError as error:
+        return error.to_response()
 
 
 @pytest.fixture
 def server():
-    server = Server("127.0.0.1", 0, max_connections=100, tls=None)
+    server = Server("127.0.0.1", 0, max_connections=10, tls=None)
     server.start(echo)
     yield server
     assert server.stop(DEADLINE_S)
 
 
-def connect(server):
-    return socket.create_connection((server.host, server.port), DEADLINE_S)
+@pytest.fixture
+def send(server):
+    """Return a function that sends bytes on a new connection and returns the socket."""
+    with contextlib.ExitStack() as stack:
 
+        def send(data):
+            client = socket.create_connection((server.host, server.port), DEADLINE_S)
+            stack.enter_context(client).sendall(data)
+            return client
 
-def count_idle(server):
-    return sum(connection.reader.is_idle for connection in list(server.connections))
+        yield send
 
 
 def make_request(path, method="GET", headers=""):
     return f"{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n".encode()
 
 
-def test_a_stream_ends_with_its_connection(server):
-    with connect(server) as client:
-        client.sendall(make_request("/stream"))
-        assert client.makefile("rb").read().endswith(b"\r\n\r\nfirst second")
+def read_all(client):
+    return b"".join(iter(lambda: client.recv(9999), b""))
 
 
-def test_a_client_is_told_to_send_the_body_that_it_announces(server):
+def read_status(client):
+    return int(client.recv(9999).split()[1])
+
+
+PARTIAL_REQUESTS = [
+    b"G",
+    b"GET / HTTP/1.1\r\nHo",
+    make_request("/", "POST", "Content-Length: 5\r\n"),
+]
+
+
+def test_connection_closes_when_a_stream_ends(send):
+    assert read_all(send(make_request("/stream"))).endswith(b"\r\n\r\nfirst second")
+
+
+def test_expect_100_continue(send):
     headers = "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\n"
-    with connect(server) as client:
-        client.sendall(make_request("/echo", "POST", headers))
-        assert client.recv(999) == b"HTTP/1.1 100 Continue\r\n\r\n"
-        client.sendall(b"5\r\nhello\r\n0\r\n\r\n")
-        assert client.recv(999).endswith(b"\r\n\r\n/echohello")
+    client = send(make_request("/echo", "POST", headers))
+    assert client.recv(999) == b"HTTP/1.1 100 Continue\r\n\r\n"
+    client.sendall(b"5\r\nhello\r\n0\r\n\r\n")
+    assert client.recv(999).endswith(b"\r\n\r\n/echohello")
 
 
 @pytest.mark.parametrize("path", ["/stream", "/other"])
-def test_the_answer_to_head_has_no_body(server, path):
-    with connect(server) as client:
-        client.sendall(make_request(path, method="HEAD"))
-        client.shutdown(socket.SHUT_WR)
-        answer = client.makefile("rb").read()
-    assert answer.startswith(b"HTTP/1.1 200 OK\r\n")
-    assert answer.endswith(b"\r\n\r\n")
+def test_head_response_has_no_body(send, path):
+    response = read_all(send(make_request(path, "HEAD", "Connection: close\r\n")))
+    assert response.startswith(b"HTTP/1.1 200 OK\r\n")
+    assert response.endswith(b"\r\n\r\n")
 
 
-def test_the_connection_that_was_idle_for_longest_makes_room(server):
+def test_blank_lines_between_pipelined_requests_are_ignored(send):
+    first = b"\r\nGET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"
+    responses = read_all(send(first + b"\r\nGET /b HTTP/1.0\r\n\r\n"))
+    assert b"Connection: keep-alive" in responses
+    assert responses.endswith(b"/b")
+
+
+@pytest.mark.parametrize("data", [make_request("/", "BREW"), b"a" * 70_000, b"\x16"], ids=len)
+def test_protocol_errors_are_problem_documents(send, data):
+    assert b"application/problem+json" in read_all(send(data))
+
+
+def test_longest_idle_connection_is_evicted(send):
     clients = []
-    for _ in range(150):
-        client = connect(server)
-        client.sendall(make_request("/"))
-        assert client.recv(999)
-        clients.append(client)
+    for _ in range(20):
+        clients.append(send(make_request("/") + b"\r\n"))
+        assert read_status(clients[-1]) == 200
     assert clients[0].recv(999) == b""
     clients[-1].sendall(make_request("/"))
-    assert clients[-1].recv(999)
-    for client in clients:
-        client.close()
+    assert read_status(clients[-1]) == 200
 
 
-def test_requests_that_have_begun_take_no_room_from_each_other(monkeypatch):
-    """A further client is refused at once, however slow the others are."""
-    monkeypatch.setattr("counter.http.server.EXTRA_CONNECTIONS", 0)
-    server = Server("127.0.0.1", 0, max_connections=2, tls=None)
-    server.start(echo)
-    with connect(server) as first, connect(server) as second:
-        for client in (first, second):
-            client.sendall(b"GET /slow HTTP/1.1\r\n")
-        wait_until(lambda: len(server.connections) == 2 and count_idle(server) == 0)
-        with connect(server) as third:
-            assert b" 503 " in third.recv(999)
-        first.sendall(b"Host: localhost\r\n\r\n")
-        assert b"/slow" in first.recv(999)
-    assert server.stop(DEADLINE_S)
+@pytest.mark.parametrize("data", [b"", *PARTIAL_REQUESTS])
+def test_slow_clients_cannot_lock_others_out(server, send, data):
+    for _ in range(100):
+        send(data)
+    wait_until(lambda: b"Connection: close" not in send(make_request("/")).recv(999))
+    assert read_status(send(make_request("/"))) == 200
 
 
-def test_a_client_is_disconnected_if_no_thread_can_be_started(server, monkeypatch):
+def test_streams_leave_room_for_other_requests(send):
+    statuses = [read_status(send(make_request("/forever"))) for _ in range(10)]
+    assert statuses == [200] * 9 + [503]
+    wait_until(lambda: b"Connection: close" not in send(make_request("/")).recv(999))
+
+
+@pytest.mark.parametrize("data", PARTIAL_REQUESTS)
+def test_incomplete_request_times_out(send, monkeypatch, data):
+    client = send(data)
+    monkeypatch.setitem(connections.TIMEOUTS_S, Phase.READING, 0)
+    assert read_status(client) == 408
+
+
+def test_client_that_never_reads_is_disconnected(server, send, monkeypatch):
+    assert read_status(send(make_request("/large"))) == 200
+    monkeypatch.setitem(connections.TIMEOUTS_S, Phase.WRITING, 0)
+    monkeypatch.setattr(connections, "STALL_S", 0)
+    wait_until(lambda: not server.connections)
+
+
+@pytest.mark.parametrize("error", [RuntimeError, MemoryError])
+def test_server_recovers_from_a_thread_shortage(send, monkeypatch, error):
     with monkeypatch.context() as patch:
-        patch.setattr(server, "process_request", Mock(side_effect=RuntimeError))
-        with connect(server) as client:
-            assert client.recv(999) == b""
-    with connect(server) as client:
-        client.sendall(make_request("/"))
-        assert client.recv(999)
+        patch.setattr(threading.Thread, "start", Mock(side_effect=error))
+        assert send(b"").recv(999) == b""
+    assert read_status(send(make_request("/"))) == 200
 
 
-def test_stop_ends_idle_connections_and_answers_a_request_that_has_begun():
-    server = Server("127.0.0.1", 0, max_connections=100, tls=None)
-    server.start(echo)
-    with connect(server) as idle, connect(server) as slow:
-        idle.sendall(make_request("/"))
-        assert idle.recv(999)
-        slow.sendall(b"GET / HTTP/1.1\r\n")
-        wait_until(lambda: count_idle(server) == 1 and len(server.connections) == 2)
-        stopping = threading.Thread(target=server.stop, args=[DEADLINE_S])
-        stopping.start()
-        assert idle.recv(999) == b""
-        assert b" 503 " in slow.recv(999)
-    stopping.join(DEADLINE_S)
-    assert not server.connections
+def test_stop_closes_idle_connections_and_rejects_partial_requests(server, send):
+    idle = send(make_request("/"))
+    assert read_status(idle) == 200
+    slow = send(b"GET / HTTP/1.1\r\n")
+    assert server.stop(DEADLINE_S)
+    assert idle.recv(999) == b""
+    assert read_status(slow) == 503
+
+
+def test_stop_serves_connections_in_the_listen_backlog(server, send):
+    assert read_status(send(make_request("/"))) == 200
+    server.shutdown()
+    clients = [send(make_request("/")) for _ in range(5)]
+    assert server.stop(DEADLINE_S)
+    assert [read_status(client) for client in clients] == [200] * 5
+
+
+@pytest.mark.parametrize("has_ipv6", sorted({False, socket.has_dualstack_ipv6()}))
+def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, has_ipv6):
+    monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: has_ipv6)
+    with Server("::", 0, max_connections=10, tls=None) as server:
+        assert server.host == ("::" if has_ipv6 else "0.0.0.0")
+        socket.create_connection(("127.0.0.1", server.port), DEADLINE_S).close()

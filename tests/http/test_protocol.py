@@ -1,17 +1,14 @@
-"""Requests are read as h11 reads them, or refused."""
+"""The parser either frames a request exactly as h11 does, or rejects it."""
 
-import contextlib
+import io
 import random
 import re
-from types import SimpleNamespace
-from unittest.mock import Mock
 
 import h11
 import pytest
 
-from counter.http import http1
-from counter.http.http1 import MAX_HEAD, HttpError
-from counter.http.reader import RequestReader
+from counter.http import protocol
+from counter.http.protocol import MAX_HEAD_BYTES, BodyReader, HttpError, read_head
 
 MAX_BODY_BYTES = 10_000
 
@@ -20,7 +17,7 @@ GET = b"GET / HTTP/1.1\r\n" + HOST
 POST = b"POST /increment/visits?amount=2 HTTP/1.1\r\nHost: localhost:8080\r\nAccept: */*\r\n"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
 
-# Requests, and what is read: (method, target, body).
+# Valid input and the requests in it, as (method, target, body).
 GOOD = [
     (POST + b"\r\n", [("POST", "/increment/visits?amount=2", b"")]),
     (
@@ -40,7 +37,7 @@ GOOD = [
     (b"GET HTTPS://a/b?c HTTP/1.1\r\nHost: a\r\n\r\n", [("GET", "/b?c", b"")]),
 ]
 
-# Requests, and the status of the response.
+# Invalid input and the expected status.
 BAD = {
     b"GET / HTTP/1.1\r\n\r\n": 400,  # no Host
     GET + HOST + b"\r\n": 400,
@@ -51,7 +48,7 @@ BAD = {
     b"GET / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n": 400,
     b"GET / HTTP/1.1\r\nHost : a\r\n\r\n": 400,
     b"GET / HTTP/1.1\r\nHost: a\r\n folded: b\r\n\r\n": 400,
-    b"GET / HTTP/1.1\n": 400,  # LF without CR, refused before the head is complete
+    b"GET / HTTP/1.1\n": 400,  # LF without CR, rejected before the head is complete
     b"GET / HTTP/1.1\r\nHost: a\n": 400,
     b"GET /\xff HTTP/1.1\r\nHost: a\r\n\r\n": 400,
     b"GET / HTTP/2.0\r\nHost: a\r\n\r\n": 505,
@@ -59,8 +56,8 @@ BAD = {
     GET + b"Expect: tea\r\n\r\n": 417,
     b"GET /" + b"a" * 9000: 414,
     b"GET /" + b"a" * 9000 + b" HTTP/1.1\r\nHost: a\r\n\r\n": 414,
-    b"GET / HTTP/1.1\r\nX: " + b"a" * MAX_HEAD: 431,
-    b"GET / HTTP/1.1\r\nX: " + b"a" * MAX_HEAD + b"\r\n\r\n": 431,
+    b"GET / HTTP/1.1\r\nX: " + b"a" * MAX_HEAD_BYTES: 431,
+    b"GET / HTTP/1.1\r\nX: " + b"a" * MAX_HEAD_BYTES + b"\r\n\r\n": 431,
     POST + b"Content-Length: 5\r\n\r\nhell": 400,
     CHUNKED + b"5\r\nhello\r\n": 400,
     CHUNKED + b"5\n": 400,
@@ -76,38 +73,41 @@ BAD = {
 }
 
 
-def make_socket(data, step):
-    """Return a socket that receives `data` in pieces of `step` bytes."""
-    pieces = (data[start : start + step] for start in range(0, len(data), step))
-    return SimpleNamespace(
-        recv=lambda _size: next(pieces, b""),
-        gettimeout=lambda: None,
-        settimeout=lambda _seconds: None,
-        sendall=lambda _data: None,
-    )
+class FragmentedStream(io.BytesIO):
+    """Delivers `data` at most `step` bytes at a time, like a slow network."""
+
+    def __init__(self, data, step):
+        super().__init__(data)
+        self.step = step
+
+    def readinto(self, buffer):
+        return super().readinto(buffer[: self.step])
 
 
 def read(data, step):
-    """Return the requests in `data`, and the status of the error after them or None."""
-    reader = RequestReader(make_socket(data, step))
+    """Return the requests in `data`, and the status of the first error or None."""
+    rfile = io.BufferedReader(FragmentedStream(data, step))
     requests = []
     try:
-        while (request := reader.read_head()) is not None:
-            target = f"{request.path}?{request.query}".removesuffix("?")
-            requests.append((request.method, target, reader.read_body(MAX_BODY_BYTES)))
+        for line in rfile:
+            if line != b"\r\n":
+                head = read_head(line, rfile)
+                target = f"{head.path}?{head.query}".removesuffix("?")
+                body = BodyReader(rfile, MAX_BODY_BYTES).read(head.content_length)
+                requests.append((head.method, target, body))
     except HttpError as error:
         return requests, error.status
     return requests, None
 
 
 @pytest.mark.parametrize("data, requests", GOOD)
-def test_requests_are_read_the_same_however_they_arrive(data, requests):
+def test_parsing_is_independent_of_fragmentation(data, requests):
     for step in range(1, len(data) + 1):
         assert read(data, step) == (requests, None)
 
 
 @pytest.mark.parametrize("data, status", BAD.items())
-def test_ambiguous_requests_are_refused_however_they_arrive(data, status):
+def test_ambiguous_requests_are_rejected_however_they_arrive(data, status):
     steps = [1, 7, len(data)]
     if len(data) > 1000:
         steps = [1000, len(data)]
@@ -115,35 +115,19 @@ def test_ambiguous_requests_are_refused_however_they_arrive(data, status):
         assert read(data, step) == ([], status)
 
 
-def test_an_empty_line_after_a_body_leaves_the_connection_idle():
-    """So the connection can still make room for another client."""
-    pieces = [GET + b"\r\n", b"\r\n", b""]
-    was_idle = []
-
-    def receive(_size):
-        was_idle.append(reader.is_idle)
-        return pieces.pop(0)
-
-    reader = RequestReader(Mock(recv=receive))
-    assert reader.read_head() is not None
-    assert reader.read_head() is None
-    assert was_idle == [True, True, True]
-
-
 @pytest.mark.parametrize("filler", [b" ", b"a", b"/", b"a:\r\n", b" x", b"?", b"/ HTTP/1"])
 @pytest.mark.parametrize("start", [b"", b"GET /", b"GET / HTTP/1.1\r\n", GET + b"Origin: "])
-def test_no_head_takes_long_to_parse(monkeypatch, start, filler):
+def test_patterns_do_not_backtrack_catastrophically(monkeypatch, start, filler):
     """Regular expressions can take minutes if two parts of them match the same text."""
-    size = 2**20
-    monkeypatch.setattr(http1, "MAX_LINE", size)
-    monkeypatch.setattr(http1, "MAX_HEAD", size)
+    size = 2**18
+    monkeypatch.setattr(protocol, "MAX_LINE_BYTES", size)
+    monkeypatch.setattr(protocol, "MAX_HEAD_BYTES", size)
     head = start + filler * ((size - 100) // len(filler))
     for end in (b"", b"\1\r\n\r\n", b"\r\n\r\n"):
-        with contextlib.suppress(HttpError):
-            http1.parse_head(head + end)
+        read(head + end, size)
 
 
-# Mutated requests beside h11.
+# Differential fuzzing against h11.
 
 LINES = b"""Content-Length: 5
 Content-Length: +5
@@ -164,7 +148,7 @@ PIECES += [b"0\r\n\r\n", b"\r\n\r\n", b"GET ", b" HTTP/1.1", b"HTTP/1.0"]
 
 
 def mutate(rng):
-    """Return some good requests in a row, with up to three places replaced by other bytes."""
+    """Return a few pipelined requests with up to three random mutations."""
     data = b""
     for _ in range(rng.choice([1, 1, 2, 3])):
         data += rng.choice(PLAIN)
@@ -177,10 +161,10 @@ def mutate(rng):
 
 
 def read_with_h11(data):
-    """Return the requests in `data` as h11 reads them, until it refuses one."""
+    """Return the requests in `data` as h11 reads them, until it rejects one."""
     requests = []
     while True:
-        data = re.sub(rb"\A(\r\n)+", b"", data)  # h11 refuses empty lines before a request
+        data = re.sub(rb"\A(\r\n)+", b"", data)  # h11 rejects empty lines before a request
         connection = h11.Connection(h11.SERVER)  # a new one, as HTTP/1.0 ends after a request
         connection.receive_data(data)
         body = b""
@@ -194,26 +178,26 @@ def read_with_h11(data):
             return requests
         if not isinstance(event, h11.EndOfMessage):
             return requests
-        # h11 leaves a target that is a whole URL as it is.
+        # h11 leaves absolute URLs unchanged.
         target = re.sub("^https?://[^/?]*/?", "/", request.target.decode(), flags=re.I)
         target = target.removesuffix("?")
         requests.append((request.method.decode(), target, body))
         data, _ = connection.trailing_data
 
 
-# What only one of the two accepts.
+# Deliberate differences.
 DIFFERENCES = [
-    # This server refuses, and h11 accepts:
+    # This server rejects, and h11 accepts:
     rb"(?<!\r)\n|\r(?!\n)",  # LF without CR, and the other way round
     rb"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]",  # control characters
     rb"HTTP/(?!1\.[01]\r)",  # other versions
-    rb"\r\n[\t ]",  # a header that continues on the next line
+    rb"\r\n[\t ]",  # obsolete line folding
     rb"content-length:.*\r\n(.+\r\n)*(content-length|transfer-encoding):",  # two sizes
     rb"transfer-encoding:.*\r\n(.+\r\n)*content-length:",
     rb"HTTP/1\.0\r\n(.+\r\n)*transfer-encoding:",
     rb"[0-9a-f][\t ]+\r\n",  # blanks after the size of a chunk
     rb"expect:(?! 100-continue\r)",  # other expectations
-    # h11 refuses, and this server accepts:
+    # h11 rejects, and this server accepts:
     rb"[\x80-\xff]",  # UTF-8 in a path
     rb"\r\n0\r\n(.+\r\n)*(content-length|transfer-encoding):",  # a size after the body
 ]
@@ -225,7 +209,7 @@ PARTS = [pytest.param(seed, 50_000, marks=pytest.mark.heavy) for seed in range(1
 
 
 @pytest.mark.parametrize("seed, count", [(0, 500), *PARTS])
-def test_h11_reads_the_same_in_mutated_requests(seed, count):
+def test_parser_agrees_with_h11_on_mutated_requests(seed, count):
     rng = random.Random(seed)
     compared = 0
     for _ in range(count):

@@ -1,0 +1,184 @@
+"""Deadlines and the connection limit.
+
+Sockets block without a timeout. Instead, each connection records what it is waiting for and
+since when, and the accept thread shuts down overdue sockets. Unlike a socket timeout, this
+cannot be extended by trickling bytes, and it costs no extra system call per request.
+"""
+
+import contextlib
+import enum
+import selectors
+import socket
+import threading
+from time import monotonic
+
+from counter.http.protocol import HttpError, overloaded, stopping
+
+OVERFLOW_SLOTS = 64  # for peers and health checks while every regular slot is busy
+STALL_S = 1.0  # a transfer that has taken this long is first in line for eviction
+
+# Unlike epoll, poll needs no file descriptor of its own.
+Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+
+class Phase(enum.Enum):
+    """What a connection's thread is waiting for."""
+
+    IDLE = enum.auto()  # the next request on a keep-alive connection
+    READING = enum.auto()  # the TLS handshake, the first request, or the rest of a request
+    HANDLING = enum.auto()  # the application
+    WRITING = enum.auto()  # the client, to accept the response
+
+
+TIMEOUTS_S = {
+    Phase.IDLE: 620.0,  # load balancers use up to 600 s and should be the ones to close
+    Phase.READING: 30.0,
+    Phase.HANDLING: float("inf"),
+    Phase.WRITING: 30.0,
+}
+
+
+class Connection:
+    """The state that a connection's thread shares with the accept thread.
+
+    Attributes:
+        state: The current phase and the monotonic time at which it began. Written by the
+            connection's thread, as one tuple so that readers need no lock.
+        is_overflow: The connection has no regular slot, and closes after one request.
+        is_streaming: The response is an open-ended stream.
+        interruption: Why the server stopped reading from the client, if it has.
+    """
+
+    def __init__(self, sock: socket.socket) -> None:
+        self.socket = sock
+        self.state = (Phase.READING, monotonic())
+        self.is_overflow = False
+        self.is_streaming = False
+        self.interruption: HttpError | None = None
+
+    def interrupt(self, reason: HttpError) -> None:
+        """Unblock the connection's thread. It can still respond unless its write is stuck."""
+        self.interruption = reason
+        phase, since = self.state
+        is_stuck = phase is Phase.WRITING and monotonic() - since > STALL_S
+        with contextlib.suppress(OSError):
+            # SSLSocket.shutdown() would discard the TLS state that the thread is still using.
+            socket.socket.shutdown(
+                self.socket, socket.SHUT_RDWR if is_stuck else socket.SHUT_RD
+            )
+
+    def is_abandoned(self) -> bool:
+        """Return whether this is a stream whose client has disconnected."""
+        if not self.is_streaming:
+            return False
+        # The client has nothing more to send, so a readable socket means end of file.
+        with Selector() as selector:
+            selector.register(self.socket, selectors.EVENT_READ)
+            return bool(selector.select(0))
+
+
+class ConnectionTable:
+    """A server's open connections, limited to `limit` regular slots. Thread-safe.
+
+    When the table is full, a new connection evicts one that is waiting for its client, so
+    slow or idle clients cannot lock anyone out. If all are busy, it gets an overflow slot.
+    """
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        # Guards the collections below, and is notified when a connection is removed. Sockets
+        # are closed only after removal, so whoever holds the lock may shut them down.
+        self._lock = threading.Condition()
+        self._open: dict[socket.socket, Connection] = {}  # includes evicted connections
+        self._regular: set[Connection] = set()
+        self._overflow: set[Connection] = set()
+
+    def __len__(self) -> int:
+        return len(self._open)
+
+    def __getitem__(self, sock: socket.socket) -> Connection:
+        return self._open[sock]
+
+    def admit(self, sock: socket.socket) -> bool:
+        """Add an accepted socket. Returns False if no slot can be freed for it."""
+        connection = Connection(sock)
+        with self._lock:
+            if len(self._regular) < self._limit or self._evict_from(self._regular):
+                self._regular.add(connection)
+            elif len(self._overflow) < OVERFLOW_SLOTS or self._evict_from(self._overflow):
+                connection.is_overflow = True
+                self._overflow.add(connection)
+            else:
+                return False
+            self._open[sock] = connection
+        return True
+
+    def remove(self, sock: socket.socket) -> None:
+        """Free the slot of an accepted socket, if it has one. Call this before closing it."""
+        with self._lock:
+            if connection := self._open.pop(sock, None):
+                self._regular.discard(connection)
+                self._overflow.discard(connection)
+                self._lock.notify_all()
+
+    def reserve_stream(self, connection: Connection) -> None:
+        """Mark a connection as streaming.
+
+        Raises:
+            HttpError: Streams, which are never evicted, already occupy 90% of the slots.
+        """
+        with self._lock:
+            streams = sum(other.is_streaming for other in self._regular)
+            if streams >= self._limit - self._limit // 10:
+                raise overloaded("too many open streams; raise --max-connections")
+            connection.is_streaming = True
+
+    def evict(self) -> None:
+        """Evict a waiting connection, if any, to free its thread and file descriptor."""
+        with self._lock:
+            self._evict_from(self._regular)
+
+    def _evict_from(self, slots: set[Connection]) -> bool:
+        victim = _choose_victim(slots, monotonic())
+        if victim is None:
+            return False
+        slots.remove(victim)
+        victim.is_overflow = True  # it may already have received a complete request
+        victim.interrupt(overloaded())
+        return True
+
+    def expire(self, now: float) -> None:
+        """Interrupt the connections that are overdue at monotonic time `now`."""
+        with self._lock:
+            for connection in self._open.values():
+                phase, since = connection.state
+                if now - since > TIMEOUTS_S[phase]:
+                    connection.interrupt(HttpError(408, "the request took too long to arrive"))
+
+    def drain(self, timeout_s: float) -> bool:
+        """Close each connection after its current request. Returns False on timeout."""
+        deadline = monotonic() + timeout_s
+        with self._lock:
+            while self._open and monotonic() < deadline:
+                for connection in self._open.values():
+                    phase, since = connection.state
+                    # Let a request in transit arrive, or its client would see a reset.
+                    if phase is not Phase.READING or monotonic() - since > STALL_S:
+                        connection.interrupt(stopping())
+                self._lock.wait_for(lambda: not self._open, STALL_S / 10)
+            return not self._open
+
+
+def _choose_victim(connections: set[Connection], now: float) -> Connection | None:
+    """Pick the oldest stalled transfer, else the longest wait, else an abandoned stream."""
+    stalled: dict[Connection, float] = {}
+    waiting: dict[Connection, float] = {}
+    for connection in connections:
+        phase, since = connection.state
+        if now - since > STALL_S and phase in (Phase.READING, Phase.WRITING):
+            stalled[connection] = since
+        elif phase in (Phase.IDLE, Phase.READING):
+            waiting[connection] = since
+    if candidates := stalled or waiting:
+        return min(candidates, key=candidates.__getitem__)
+    return next(filter(Connection.is_abandoned, connections), None)
