@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from counter.http.protocol import HttpError
-from counter.runtime.files import read_private_file
+from counter.runtime.credentials import read_private_file
 
 TOKEN = re.compile(r"[A-Za-z0-9._~+/-]{1,512}=*\Z")
 AUTHORIZATION = re.compile(r"bearer +([A-Za-z0-9._~+/-]+=*)\Z", re.IGNORECASE)

@@ -28,7 +28,7 @@ from counter.http.protocol import (
     format_head,
     read_head,
 )
-from counter.runtime.tls import Certificates
+from counter.runtime.credentials import Certificates
 
 log = logging.getLogger("counter.http")
 
@@ -64,7 +64,7 @@ class Server(ThreadingHTTPServer):
     ) -> None:
         self.tls = tls
         self.connections = ConnectionTable(max_connections)
-        self._deadlines_checked_at = monotonic()
+        self.last_tick = monotonic()  # when the accept loop last checked deadlines
         self._thread = threading.Thread(target=self.serve_forever, name="accept", daemon=True)
 
         if host == "::" and not socket.has_dualstack_ipv6():
@@ -136,8 +136,8 @@ class Server(ThreadingHTTPServer):
     def service_actions(self) -> None:
         """Enforce deadlines. serve_forever() calls this at least twice a second."""
         now = monotonic()
-        if now - self._deadlines_checked_at >= DEADLINE_CHECK_INTERVAL_S:
-            self._deadlines_checked_at = now
+        if now - self.last_tick >= DEADLINE_CHECK_INTERVAL_S:
+            self.last_tick = now
             self.connections.expire(now)
 
     def handle_error(self, request: Any, client_address: Any) -> None:

@@ -1,4 +1,4 @@
-"""The command `check`, for scripts, systemd and Docker: it asks a running node how it is."""
+"""The `check` command: a health and readiness probe for scripts, systemd and Docker."""
 
 import time
 
@@ -8,31 +8,33 @@ import urllib3
 from counter.runtime.addresses import join_address
 from counter.runtime.config import Config, Parser, parse_arguments, seconds
 
-TIMEOUT_S = 5.0  # for one answer
-INTERVAL_S = 0.2  # between two questions
+TIMEOUT_S = 5.0  # per probe
+INTERVAL_S = 0.2  # between probes
 
 
 def run_check(arguments: list[str]) -> None:
-    """Ask the node that was started with the same arguments, and print its answer.
+    """Probe the node that was started with the same options, and print its response.
 
-    With --wait, waits until the node is ready.  Raises OSError if it does not answer, or is
-    not ready in time.
+    Raises:
+        OSError: The node does not respond or, with --wait, does not become ready in time.
     """
     parser = Parser(
         prog="counter_server.py check",
-        usage="%(prog)s [--wait S] [the options of the node]",
+        usage="%(prog)s [--wait S] [node options]",
         allow_abbrev=False,
     )
-    parser.add_argument("--wait", type=seconds(0), help="longest wait until the node is ready")
+    parser.add_argument(
+        "--wait", type=seconds(0), metavar="S", help="wait up to S seconds for readiness"
+    )
     options, node_arguments = parser.parse_known_args(arguments)
     config = parse_arguments(node_arguments)
     if options.wait is None:
-        print(ask(config, "/healthz"))
+        print(probe(config, "/healthz"))
         return
     deadline = time.monotonic() + options.wait
     while True:
         try:
-            print(ask(config, "/readyz"))
+            print(probe(config, "/readyz"))
             return
         except OSError:
             if time.monotonic() >= deadline:
@@ -40,10 +42,10 @@ def run_check(arguments: list[str]) -> None:
         time.sleep(INTERVAL_S)
 
 
-def ask(config: Config, path: str) -> str:
-    """Return the answer of a node.  Raises OSError if there is none with status 200."""
+def probe(config: Config, path: str) -> str:
+    """GET `path` from the local node. Raises OSError unless the status is 200."""
     session = requests.Session()
-    session.trust_env = False  # proxies are not for this
+    session.trust_env = False  # ignore proxy settings
     scheme = "http"
     if config.tls_cert:
         scheme = "https"
@@ -51,12 +53,13 @@ def ask(config: Config, path: str) -> str:
         # A node whose certificate has expired still counts, so nothing should restart it.
         session.verify = False
         urllib3.disable_warnings()
-    url = f"{scheme}://{join_address(config.host, config.port)}{path}"
+    host = "127.0.0.1" if config.host in ("::", "0.0.0.0") else config.host
+    url = f"{scheme}://{join_address(host, config.port)}{path}"
     try:
         response = session.get(url, headers={"Host": "localhost"}, timeout=TIMEOUT_S)
     except requests.RequestException as error:
-        raise OSError(f"no node answers at {url} ({type(error).__name__})") from None
-    answer = response.text.strip()
+        raise OSError(f"no response from {url} ({type(error).__name__})") from None
+    body = response.text.strip()
     if response.status_code != 200:
-        raise OSError(answer)
-    return answer
+        raise OSError(body)
+    return body

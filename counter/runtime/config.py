@@ -1,12 +1,14 @@
-"""The command line of a node.
+"""A node's command-line options.
 
-Each field of Config is an option: `max_counters` is set by --max-counters.
+Each field of Config declares one option: `max_counters` is set by --max-counters.
 """
 
 import argparse
 import dataclasses
+import enum
 import ipaddress
 import re
+import shlex
 import socket
 from collections.abc import Callable, Sequence
 from typing import Any, NoReturn
@@ -21,26 +23,43 @@ SECONDS = re.compile(r"([0-9]{1,6}(\.[0-9]{1,9})?|\.[0-9]{1,9})\Z")
 ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?\Z")
 
 
-# The types of options.  Each takes the text from the command line and returns the value, or
-# raises ArgumentTypeError with a message for the user.
+EPILOG = """\
+commands (each has its own --help):
+  check                 probe a running node's health or readiness
+  export, import        back up and restore a data file
+
+examples:
+  Start a two-node cluster:
+    counter_server.py --port 8080
+    counter_server.py --port 8081 --peers localhost:8080
+
+  Accept remote connections and keep the counts on disk:
+    counter_server.py --host :: --secret-file secret --data counts.db
+
+  Read options from a file (shell quoting, # comments), overriding one:
+    counter_server.py @node.conf --log-level debug
+"""
 
 
-def integer(least: int, most: int) -> Callable[[str], int]:
+# Argument types. Each converts a string or raises ArgumentTypeError.
+
+
+def integer(minimum: int, maximum: int) -> Callable[[str], int]:
     def parse(text: str) -> int:
-        if not INTEGER.match(text) or not least <= int(text) <= most:
+        if not INTEGER.match(text) or not minimum <= int(text) <= maximum:
             raise argparse.ArgumentTypeError(
-                f"{text!r} is not an integer from {least} to {most}"
+                f"{text!r} is not an integer from {minimum} to {maximum}"
             )
         return int(text)
 
     return parse
 
 
-def seconds(least: float) -> Callable[[str], float]:
+def seconds(minimum: float) -> Callable[[str], float]:
     def parse(text: str) -> float:
-        if not SECONDS.match(text) or float(text) < least:
+        if not SECONDS.match(text) or float(text) < minimum:
             raise argparse.ArgumentTypeError(
-                f"{text!r} is not a number of seconds, {least} or more"
+                f"{text!r} is not a number of seconds, {minimum} or more"
             )
         return float(text)
 
@@ -76,160 +95,186 @@ def host_name(text: str) -> str:
     return text
 
 
-def option(default: Any, help: str, metavar: str | None = None, **more: Any) -> Any:
-    """Return a field of Config that the command line can set.
+class Group(enum.Enum):
+    """The sections of --help, in order."""
 
-    `more` are further arguments of ArgumentParser.add_argument().
-    """
-    if default:
-        help = f"{help} (default: {default})"
-    if metavar is not None:
-        more["metavar"] = metavar
-    return dataclasses.field(default=default, metadata={"help": help, **more})
+    COMMON = "common options"
+    CLUSTER = "membership and replication"
+    SECURITY = "security"
+    LIMITS = "limits"
+    OPERATIONS = "durability and logging"
+
+    def option(self, default: Any, help: str, metavar: str = "", **settings: Any) -> Any:
+        """Declare a Config field in this section. `settings` go to add_argument()."""
+        settings["help"] = f"{help} (default: {default})" if default else help
+        if metavar:
+            settings["metavar"] = metavar
+        metadata = {"group": self, "settings": settings}
+        return dataclasses.field(default=default, metadata=metadata)
 
 
 @dataclasses.dataclass(frozen=True)
 class Config:
-    """The configuration of a node.  Times are in seconds; empty texts mean "not given"."""
+    """A node's options. Durations are in seconds, and an empty string means "not set"."""
 
-    # Clients.
-    port: int = option(
-        8080, "port to listen on; 0 means any free port", "N", type=integer(0, 65535)
+    port: int = Group.COMMON.option(
+        8080, "port to listen on; 0 picks a free one", "N", type=integer(0, 65535)
     )
-    host: str = option("127.0.0.1", "address to listen on")
-    advertise: str = option(
-        "", "address under which other nodes reach this one", "HOST:PORT", type=address
-    )
-    max_connections: int = option(
-        1000, "largest number of connections", "N", type=integer(1, 100_000)
-    )
-    allow_host: Sequence[str] = option(
-        (), "allow requests for this host name", "NAME", type=host_name, action="append"
-    )
-    cors_origin: Sequence[str] = option(
+    peers: Sequence[str] = Group.COMMON.option(
         (),
-        "allow requests from web pages of this origin",
-        "ORIGIN",
-        type=origin,
-        action="append",
+        "seed nodes to join; the rest of the cluster is discovered by gossip",
+        "HOST:PORT,...",
+        type=addresses,
+        action="extend",
+    )
+    host: str = Group.COMMON.option(
+        "127.0.0.1", "address to listen on; :: means every IPv4 and IPv6 address"
+    )
+    advertise: str = Group.COMMON.option(
+        "",
+        "address that peers should connect to, such as a mapped port",
+        "HOST:PORT",
+        type=address,
+    )
+    data: str = Group.COMMON.option(
+        "", "keep counts in this SQLite file so they survive a full cluster restart", "FILE"
     )
 
-    read_only_page: bool = option(
-        False, "a web page that changes no counters", action="store_true"
+    cluster: str = Group.CLUSTER.option(
+        "counter", "cluster name; nodes with different names reject each other", "NAME"
+    )
+    heartbeat_interval: float = Group.CLUSTER.option(
+        1.0, "time between heartbeats", "S", type=seconds(0.01)
+    )
+    peer_timeout: float = Group.CLUSTER.option(
+        5.0, "declare a peer dead after this much silence", "S", type=seconds(0.01)
+    )
+    join_timeout: float = Group.CLUSTER.option(
+        10.0, "wait this long for unresponsive seeds at start-up", "S", type=seconds(0)
+    )
+    drain_timeout: float = Group.CLUSTER.option(
+        5.0, "wait this long for replication at shutdown", "S", type=seconds(0)
+    )
+    fanout: int = Group.CLUSTER.option(
+        10, "push increments directly to at most this many peers", "N", type=integer(1, 1000)
+    )
+    retry_backoff: float = Group.CLUSTER.option(
+        0.1, "initial retry delay; doubles with each failure", "S", type=seconds(0.001)
+    )
+    retry_backoff_max: float = Group.CLUSTER.option(
+        5.0, "maximum retry delay", "S", type=seconds(0.001)
+    )
+    retry_workers: int = Group.CLUSTER.option(
+        8, "number of threads that send requests to peers", "N", type=integer(2, 256)
     )
 
-    # Security.
-    secret_file: str = option(
-        "", "sign messages between nodes with the secret in this file", "FILE"
+    secret_file: str = Group.SECURITY.option(
+        "", "authenticate peers with the shared secret in this file", "FILE"
     )
-    tls_cert: str = option("", "use TLS, with the certificate chain in this file", "FILE")
-    tls_key: str = option("", "private key of the certificate", "FILE")
-    tls_ca: str = option("", "peers need a certificate from an authority in this file", "FILE")
-    tls_client_auth: str = option("", "clients need a certificate, too", choices=["required"])
-    token_file: str = option("", "clients need a token from this file", "FILE")
-    cluster: str = option("counter", "name of the cluster", "NAME")
-    insecure: bool = option(
-        False, "allow connections from other machines without a secret", action="store_true"
+    token_file: str = Group.SECURITY.option(
+        "", "require clients to send a bearer token from this file", "FILE"
+    )
+    tls_cert: str = Group.SECURITY.option("", "serve HTTPS with this PEM certificate", "FILE")
+    tls_key: str = Group.SECURITY.option("", "private key for --tls-cert", "FILE")
+    tls_ca: str = Group.SECURITY.option(
+        "", "require peers to present a certificate issued by this CA", "FILE"
+    )
+    tls_client_auth: str = Group.SECURITY.option(
+        "", "require a certificate from clients too", choices=["required"]
+    )
+    allow_host: Sequence[str] = Group.SECURITY.option(
+        (), "accept this Host header; repeatable", "NAME", type=host_name, action="append"
+    )
+    cors_origin: Sequence[str] = Group.SECURITY.option(
+        (), "allow CORS from this origin; repeatable", "ORIGIN", type=origin, action="append"
+    )
+    read_only_page: bool = Group.SECURITY.option(
+        False, "hide the dashboard's controls for changing counters", action="store_true"
+    )
+    insecure: bool = Group.SECURITY.option(
+        False, "allow a non-loopback --host without peer authentication", action="store_true"
     )
 
-    # Memory.
-    max_counters: int = option(
-        100_000, "largest number of counters", "N", type=integer(1, 10**6)
+    max_connections: int = Group.LIMITS.option(
+        1000, "evict idle and slow connections above this many", "N", type=integer(1, 100_000)
     )
-    idempotency_window: float = option(
-        3600.0, "time in which a repeated key counts once", "S", type=seconds(0.001)
+    max_counters: int = Group.LIMITS.option(
+        100_000, "reject new counters above this many", "N", type=integer(1, 10**6)
     )
-    max_idempotency_keys: int = option(
-        1_000_000, "largest number of idempotency keys", "N", type=integer(1, 10**8)
+    max_idempotency_keys: int = Group.LIMITS.option(
+        1_000_000, "reject new idempotency keys above this many", "N", type=integer(1, 10**8)
+    )
+    idempotency_window: float = Group.LIMITS.option(
+        3600.0, "deduplicate retries of a key for this long", "S", type=seconds(0.001)
     )
 
-    # The data file.
-    data: str = option("", "also keep the counts in this file", "FILE")
-    fsync: str = option(
+    fsync: str = Group.OPERATIONS.option(
         "always",
-        "never: a power failure may undo the latest changes",
+        "when to flush --data to disk; never risks recent writes on power loss",
         choices=["always", "never"],
     )
-
-    # Other nodes.
-    peers: Sequence[str] = option(
-        (), "addresses of other nodes", "HOST:PORT,...", type=addresses, action="extend"
+    log_level: str = Group.OPERATIONS.option(
+        "info", "minimum severity to log", choices=["debug", "info", "warning", "error"]
     )
-    heartbeat_interval: float = option(
-        1.0, "time between two heartbeats", "S", type=seconds(0.01)
+    log_format: str = Group.OPERATIONS.option(
+        "text", "log plain text or one JSON object per line", choices=["text", "json"]
     )
-    peer_timeout: float = option(
-        5.0, "time without an answer until a peer is lost", "S", type=seconds(0.01)
-    )
-    join_timeout: float = option(
-        10.0, "longest wait for absent peers at the start", "S", type=seconds(0)
-    )
-    fanout: int = option(
-        10, "largest number of peers to push changes to", "N", type=integer(1, 1000)
-    )
-    retry_backoff: float = option(
-        0.1, "longest wait after the first failure", "S", type=seconds(0.001)
-    )
-    retry_backoff_max: float = option(
-        5.0, "longest wait after many failures", "S", type=seconds(0.001)
-    )
-    retry_workers: int = option(8, "threads that send to peers", "N", type=integer(2, 256))
-    drain_timeout: float = option(
-        5.0, "longest wait for peers when stopping", "S", type=seconds(0)
-    )
-
-    # The log.
-    log_level: str = option(
-        "info", "lowest level to log", choices=["debug", "info", "warning", "error"]
-    )
-    log_format: str = option("text", "format of each line", choices=["text", "json"])
 
 
 class Parser(argparse.ArgumentParser):
-    """An ArgumentParser that reports an error in one line, without the usage."""
+    """An ArgumentParser with one-line errors and shell-like syntax in option files."""
+
+    def convert_arg_line_to_args(self, arg_line: str) -> list[str]:
+        try:
+            return shlex.split(arg_line, comments=True)
+        except ValueError as error:
+            self.error(f"invalid line in options file: {arg_line!r}: {error}")
 
     def error(self, message: str) -> NoReturn:
         self.exit(2, f"{self.prog}: {message}\n")
 
 
 def parse_arguments(arguments: list[str]) -> Config:
-    """Return the configuration from a command line.
-
-    If the command line is wrong, prints one line and raises SystemExit with status 2.
-    """
+    """Parse a command line. If it is invalid, print one line and exit with status 2."""
     parser = Parser(
         prog="counter_server.py",
-        description="A node of a distributed in-memory counter."
-        " Times are in seconds, fractions allowed.",
-        epilog="There are also counter_server.py check, which asks a running node how it is,"
-        " and for data files counter_server.py export and counter_server.py import.",
+        usage="%(prog)s [--port N] [--peers HOST:PORT,...] [options] [@FILE]",
+        description="Run one node of a distributed counter. Durations (S) are in seconds.",
+        epilog=EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        fromfile_prefix_chars="@",
         argument_default=argparse.SUPPRESS,  # Config has the defaults
         allow_abbrev=False,
     )
     parser.add_argument("--version", action="version", version=f"%(prog)s {__version__}")
+    groups = {group: parser.add_argument_group(group.value) for group in Group}
     for field in dataclasses.fields(Config):
-        parser.add_argument(f"--{field.name.replace('_', '-')}", **field.metadata)
-    values = vars(parser.parse_args(arguments))
-    for name in values:
-        if values[name] == "":  # perhaps from a variable that is not set
-            parser.error(f"argument --{name.replace('_', '-')}: is empty; leave it out")
+        group = groups[field.metadata["group"]]
+        group.add_argument(f"--{field.name.replace('_', '-')}", **field.metadata["settings"])
+    try:
+        values = vars(parser.parse_args(arguments))
+    except RecursionError:
+        parser.error("an options file includes itself")
+    for name, value in values.items():
+        if value == "":  # usually an unset shell variable
+            parser.error(f"argument --{name.replace('_', '-')}: must not be empty")
     config = Config(**values)
     check_combinations(config, parser)
     return config
 
 
 def check_combinations(config: Config, parser: Parser) -> None:
-    """Report options that do not fit together."""
+    """Exit with an error if any options conflict."""
     if config.peer_timeout <= config.heartbeat_interval:
         parser.error("argument --peer-timeout: must be longer than --heartbeat-interval")
     if config.retry_backoff_max < config.retry_backoff:
         parser.error("argument --retry-backoff-max: must not be shorter than --retry-backoff")
     if bool(config.tls_cert) != bool(config.tls_key):
-        parser.error("argument --tls-cert: --tls-cert and --tls-key need each other")
+        parser.error("argument --tls-cert: --tls-cert and --tls-key must be used together")
     if config.tls_ca and not config.tls_cert:
-        parser.error("argument --tls-ca: needs --tls-cert and --tls-key")
+        parser.error("argument --tls-ca: requires --tls-cert and --tls-key")
     if config.tls_client_auth and not config.tls_ca:
-        parser.error("argument --tls-client-auth: needs --tls-ca")
+        parser.error("argument --tls-client-auth: requires --tls-ca")
     if config.secret_file or config.tls_ca or config.insecure:
         return
     if not is_loopback(config.host, parser):
@@ -240,14 +285,11 @@ def check_combinations(config: Config, parser: Parser) -> None:
 
 
 def is_loopback(host: str, parser: Parser) -> bool:
-    """Return whether only this machine can connect to a host name or IP address."""
+    """Return whether `host` resolves only to loopback addresses."""
     try:
         found = socket.getaddrinfo(
             host, None, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
     except (OSError, ValueError) as error:
         parser.error(f"argument --host: {host}: {error}")
-    for *_, socket_address in found:
-        if not ipaddress.ip_address(socket_address[0]).is_loopback:
-            return False
-    return True
+    return all(ipaddress.ip_address(sockaddr[0]).is_loopback for *_, sockaddr in found)

@@ -1,39 +1,130 @@
-"""This process, and the program that has started it: a shell, systemd or Docker."""
+"""Start-up checks, signal handling and thread supervision."""
 
+import _thread
 import contextlib
+import gc
+import importlib.util
+import logging
 import os
-import resource
+import queue
 import signal
-import socket
+import sys
+import threading
+import time
+from collections.abc import Callable
+from typing import NoReturn
+
+from counter.runtime.portability import SIGHUP
+
+log = logging.getLogger("counter.server")
+
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+DUPLICATE_SIGNAL_S = 0.2  # timeout(1) and some shells deliver a signal twice
+POLL_INTERVAL_S = 0.5
+MAX_STALLED_POLLS = 20  # counted rather than timed, so that a paused process is not stalled
 
 
-def end_at_signals() -> None:
-    """Let SIGINT and SIGTERM end this process at once.
+class ThreadFailure(Exception):
+    """A thread that the node depends on has crashed or hung."""
 
-    Without handlers, Python would print a traceback for SIGINT, and the first process of a
-    container would not get SIGTERM at all (pid_namespaces(7)).
+
+def check_dependencies() -> None:
+    """Exit with a one-line hint if a required package is missing."""
+    if not all(map(importlib.util.find_spec, ("requests", "urllib3"))):
+        sys.exit(f"missing dependency; run: {sys.executable} -m pip install requests urllib3")
+
+
+def exit_on_signals() -> None:
+    """Make SIGINT and SIGTERM exit immediately.
+
+    By default SIGINT prints a traceback, and PID 1 in a container ignores SIGTERM.
     """
-    awaited = (signal.SIGINT, signal.SIGTERM)
-    for number in awaited:
+    for number in STOP_SIGNALS:
         signal.signal(number, lambda number, _: os._exit(128 + number))
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, awaited)
 
 
-def report_ready() -> None:
-    """Tell systemd that this service has started, if it is one (sd_notify(3))."""
-    address = os.environ.get("NOTIFY_SOCKET", "")
-    if address.startswith("@"):
-        address = "\0" + address[1:]  # an abstract socket
-    if address:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-            with contextlib.suppress(OSError):  # it was meant for a parent of this process
-                systemd.sendto(b"READY=1", address)
+class Supervisor:
+    """Collects signals and thread failures for the main thread.
+
+    Creating it installs process-wide signal handlers and `threading.excepthook`.
+    """
+
+    def __init__(self) -> None:
+        self._is_nohup = SIGHUP is not None and signal.getsignal(SIGHUP) == signal.SIG_IGN
+        self._signals = queue.SimpleQueue[int]()  # safe to use in a signal handler
+        self._has_crashed = False
+        threading.excepthook = self._on_crash
+        for number in STOP_SIGNALS:
+            signal.signal(number, self._on_signal)
+        if SIGHUP is not None:
+            signal.signal(SIGHUP, self._on_signal)
+
+    def wait(self, reload: Callable[[], None] | None, progress: Callable[[], object]) -> None:
+        """Block until a stop signal arrives. A further one will then exit immediately.
+
+        Args:
+            reload: Called on SIGHUP. If None, SIGHUP is a stop signal, except under nohup.
+            progress: Returns a value that keeps changing while the accept loop runs. That
+                loop hangs in Thread.start() if a new thread runs out of memory early enough.
+
+        Raises:
+            ThreadFailure: A thread raised an exception, or `progress` stopped changing.
+        """
+        while (number := self._next_signal(progress)) == SIGHUP:
+            if reload:
+                reload()
+            elif not self._is_nohup:
+                break
+        log.info("stopping: signal=%s", signal.Signals(number).name)
+        time.sleep(DUPLICATE_SIGNAL_S)
+        exit_on_signals()
+
+    def _next_signal(self, progress: Callable[[], object]) -> int:
+        stalled_polls = 0
+        while stalled_polls < MAX_STALLED_POLLS:
+            before = progress()
+            with contextlib.suppress(queue.Empty):
+                return self._signals.get(timeout=POLL_INTERVAL_S)
+            if self._has_crashed:
+                raise ThreadFailure("a thread crashed")
+            stalled_polls = stalled_polls + 1 if progress() == before else 0
+        raise ThreadFailure("the server stopped accepting connections")
+
+    def _on_signal(self, number: int, _frame: object) -> None:
+        self._signals.put(number)
+
+    def _on_crash(self, crash: threading.ExceptHookArgs) -> None:
+        self._has_crashed = True  # first, because logging needs memory
+        name = threading.current_thread().name
+        log.critical("thread crashed: name=%s", name, exc_info=crash.exc_value)
 
 
-def raise_file_limit(needed: int) -> None:
-    """Allow this process to open `needed` files, or as many as the system permits."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard != resource.RLIM_INFINITY:
-        needed = min(needed, hard)
-    if soft != resource.RLIM_INFINITY and soft < needed:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
+def abort(error: Exception, cleanup: Callable[[], object], timeout_s: float) -> NoReturn:
+    """Log `error` and exit with status 1, even if `cleanup` fails or exceeds `timeout_s`."""
+
+    def clean_up_and_exit() -> None:
+        try:
+            cleanup()
+        finally:
+            os._exit(1)
+
+    try:
+        log.critical("exiting: error=%r", error)
+        _thread.start_new_thread(clean_up_and_exit, ())  # Thread.start() could hang
+        time.sleep(timeout_s)
+    finally:
+        os._exit(1)
+
+
+def shorten_gc_pauses() -> None:
+    """Exempt objects that survive a full garbage collection from later ones.
+
+    Otherwise each collection rescans every counter, which pauses all threads for half a
+    second per million. Reference counting still frees exempt objects.
+    """
+
+    def freeze_survivors(phase: str, info: dict[str, int]) -> None:
+        if phase == "stop" and info["generation"] == 2:
+            gc.freeze()
+
+    gc.callbacks.append(freeze_survivors)

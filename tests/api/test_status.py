@@ -108,7 +108,7 @@ def test_check_tells_whether_a_node_answers_and_whether_it_is_ready(
     assert capsys.readouterr().out == '{"status": "alive"}\n'
     with pytest.raises(OSError, match=f"it waits for {NOBODY}"):
         run_check([port, "--wait=0.1"])
-    with pytest.raises(OSError, match=f"no node answers at http://{NOBODY}/healthz"):
+    with pytest.raises(OSError, match=f"no response from http://{NOBODY}/healthz"):
         run_check(["--port=1"])
 
 

@@ -84,14 +84,14 @@ def test_a_stream_ends_when_its_token_is_withdrawn(node, token_file):
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
         token_file.write_text("write writer")
-        node.node.reload_files()
+        node.node.credentials.reload()
         assert not any(lines)
     assert node.get("/count", headers=show("reader")).status_code == 401
 
 
 def test_a_wrong_file_changes_nothing(node, token_file):
     token_file.write_text("write")
-    node.node.reload_files()
+    node.node.credentials.reload()
     assert node.get("/count", headers=show("reader")).status_code == 200
 
 
@@ -113,5 +113,5 @@ def test_a_line_is_read_token_or_write_token_with_a_prefix(token_file, content, 
 
 def test_a_file_that_other_users_can_read_is_refused(token_file):
     token_file.chmod(0o640)
-    with pytest.raises(ValueError, match="open to other users"):
+    with pytest.raises(ValueError, match="accessible to other users"):
         Tokens(str(token_file)).read()

@@ -61,7 +61,7 @@ def test_a_secret_can_be_replaced_while_all_nodes_run(start_node, write_secrets)
     for secrets in ("12", "21", "2"):
         for node, name in zip(nodes, ("a", "b"), strict=True):
             write_secrets(name, *secrets)
-            node.node.reload_files()
+            node.node.credentials.reload()
             assert nodes[0].post("/increment?acks=2").json()["acks"] == 2
             assert nodes[1].post("/increment?acks=2").json()["acks"] == 2
     assert count_refusals(nodes[0]) == 0

@@ -6,7 +6,7 @@ import pytest
 
 from counter.runtime.addresses import parse_address
 from counter.runtime.config import Config, parse_arguments
-from counter.runtime.files import read_private_file, read_secret_file
+from counter.runtime.credentials import read_private_file, read_secret_file
 
 
 def test_all_options_have_defaults_and_help():
@@ -28,7 +28,7 @@ def test_an_empty_file_name_does_not_switch_tokens_off(capsys):
     """It may come from a variable that is not set."""
     with pytest.raises(SystemExit):
         parse_arguments(["--token-file", ""])
-    assert "--token-file: is empty" in capsys.readouterr().err
+    assert "--token-file: must not be empty" in capsys.readouterr().err
 
 
 WRONG_OPTIONS = """
@@ -45,8 +45,8 @@ WRONG_OPTIONS = """
 --log-level loud              invalid choice: 'loud'
 --cors-origin shop.example    is not an origin, such as
 --allow-host a/b              is not a host name
---tls-cert /none              --tls-cert and --tls-key need each other
---tls-ca /none                --tls-ca: needs --tls-cert and --tls-key
+--tls-cert /none              --tls-cert and --tls-key must be used together
+--tls-ca /none                --tls-ca: requires --tls-cert and --tls-key
 --host 0.0.0.0                add --secret-file, --tls-ca or --insecure
 --host ::                     add --secret-file, --tls-ca or --insecure
 --host a..b                   argument --host: a..b
@@ -112,7 +112,7 @@ def test_a_private_file_is_refused_if_its_user_left_it_open(
     monkeypatch.setattr(os, "fstat", lambda _: os.stat_result(fields))
     monkeypatch.setattr(os, "fstatvfs", lambda _: os.statvfs_result(file_system))
     if is_refused:
-        with pytest.raises(ValueError, match="open to other users"):
+        with pytest.raises(ValueError, match="accessible to other users"):
             read_private_file(str(path))
     else:
         assert read_private_file(str(path)) == b"secret"
@@ -124,8 +124,24 @@ def test_a_secret_file_has_a_long_secret_in_each_line(tmp_path):
     path.write_text(f"{'1' * 32}\n\n {'2' * 32}\n")
     assert read_secret_file(str(path)) == (b"1" * 32, b"2" * 32)
     path.write_text(f"{'1' * 32}\nshort\n")
-    with pytest.raises(ValueError, match="a secret has at least 32 bytes"):
+    with pytest.raises(ValueError, match="a secret must be at least 32 bytes"):
         read_secret_file(str(path))
     path.write_text("\n\n")
     with pytest.raises(ValueError, match="is empty"):
         read_secret_file(str(path))
+
+
+def test_options_can_come_from_a_file(tmp_path):
+    path = tmp_path / "node.conf"
+    path.write_text("# A comment\n--port 1 --cluster 'my shop'\n\n--peers=a:1  # the seed\n")
+    config = parse_arguments([f"@{path}", "--port=2"])
+    assert (config.port, config.cluster, config.peers) == (2, "my shop", ["a:1"])
+
+
+@pytest.mark.parametrize("text", ["--cluster 'unclosed", "@node.conf", "@missing.conf"])
+def test_invalid_options_file_is_reported_in_one_line(tmp_path, monkeypatch, capsys, text):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "node.conf").write_text(text)
+    with pytest.raises(SystemExit):
+        parse_arguments(["@node.conf"])
+    assert len(capsys.readouterr().err.splitlines()) == 1

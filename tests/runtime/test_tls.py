@@ -91,7 +91,7 @@ def test_a_client_that_speaks_the_wrong_protocol_is_told_so(start_node, options)
 
 def test_a_key_that_other_users_can_read_is_refused(start_node, options):
     os.chmod(options["tls_key"], 0o644)
-    with pytest.raises(ValueError, match="open to other users"):
+    with pytest.raises(ValueError, match="accessible to other users"):
         start_node(**options)
 
 
@@ -107,7 +107,7 @@ def test_new_certificates_are_used_without_a_restart(start_node, options, folder
         return name
 
     shutil.copy(folder / "new.crt", options["tls_cert"])
-    node.node.reload_files()
+    node.node.credentials.reload()
     assert read_certificate() == ("commonName", "node")
     shutil.copy(folder / "new.key", options["tls_key"])
     wait_until(lambda: read_certificate() == ("commonName", "new"))

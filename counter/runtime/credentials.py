@@ -1,0 +1,160 @@
+"""Cluster secrets, client tokens and TLS certificates, all reloadable at run time."""
+
+import contextlib
+import logging
+import os
+import ssl
+from collections.abc import Callable
+
+from counter.runtime.config import Config
+from counter.runtime.portability import has_loose_permissions
+
+log = logging.getLogger("counter.server")
+
+MIN_SECRET_BYTES = 32
+
+
+class Credentials:
+    """Loads the credential files that a node's options name.
+
+    Args:
+        config: The node's options.
+        load_secrets: Receives the secrets in --secret-file each time it is read.
+        load_tokens: Reads --token-file, raising ValueError if it is invalid.
+
+    Attributes:
+        certificates: The TLS contexts, or None without --tls-cert.
+
+    Raises:
+        ValueError: A file is unreadable or invalid. The message names its option.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        load_secrets: Callable[[tuple[bytes, ...]], None],
+        load_tokens: Callable[[], None],
+    ) -> None:
+        self.certificates = Certificates(config) if config.tls_cert else None
+        self._loaders: dict[str, Callable[[], None]] = {}  # keyed by option
+        if path := config.secret_file:
+            self._loaders["--secret-file"] = lambda: load_secrets(read_secret_file(path))
+        if config.token_file:
+            self._loaders["--token-file"] = load_tokens
+        if self.certificates:
+            self._loaders["--tls-cert"] = self.certificates.read
+        for option, load in self._loaders.items():
+            try:
+                load()
+            except ValueError as error:
+                raise ValueError(f"{option}: {error}") from None
+
+    @property
+    def has_files(self) -> bool:
+        """Whether there is anything to reload."""
+        return bool(self._loaders)
+
+    def reload(self) -> None:
+        """Reload every file. An invalid one is logged, and its previous contents are kept."""
+        for option in self._loaders:
+            self._reload(option)
+
+    def reload_changed_certificates(self) -> None:
+        """Pick up renewed certificates. Call this periodically."""
+        if self.certificates and self.certificates.have_changed():
+            self._reload("--tls-cert")
+
+    def _reload(self, option: str) -> None:
+        try:
+            self._loaders[option]()
+        except ValueError as error:
+            log.warning(
+                "reload failed, keeping old contents: option=%s error=%s", option, error
+            )
+        else:
+            log.info("reloaded: option=%s", option)
+
+
+class Certificates:
+    """The TLS contexts for incoming and outgoing connections. Call read() before use."""
+
+    server: ssl.SSLContext
+    client: ssl.SSLContext
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._loaded_mtimes: list[int] = []
+
+    def read(self) -> None:
+        """Load or reload the files. Open connections are unaffected.
+
+        Raises:
+            ValueError: A file is invalid. The previous contexts remain in effect.
+        """
+        self._loaded_mtimes = self._mtimes()
+        server = self._create_context(ssl.PROTOCOL_TLS_SERVER)
+        client = self._create_context(ssl.PROTOCOL_TLS_CLIENT)
+        if not self._config.tls_ca:
+            client.load_default_certs()
+        elif self._config.tls_client_auth:
+            server.verify_mode = ssl.CERT_REQUIRED
+        else:
+            server.verify_mode = ssl.CERT_OPTIONAL
+        self.server = server
+        self.client = client
+
+    def have_changed(self) -> bool:
+        """Return whether any file was modified since the last read()."""
+        return self._mtimes() != self._loaded_mtimes
+
+    def _mtimes(self) -> list[int]:
+        mtimes = []
+        for path in (self._config.tls_cert, self._config.tls_key, self._config.tls_ca):
+            with contextlib.suppress(OSError):  # it may be missing while it is being replaced
+                mtimes.append(os.stat(path).st_mtime_ns)
+        return mtimes
+
+    def _create_context(self, protocol: int) -> ssl.SSLContext:
+        config = self._config
+        read_private_file(config.tls_key)  # rejects a key that other users can read
+        context = ssl.SSLContext(protocol)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        try:
+            # Without a password argument, OpenSSL would prompt for one on the terminal.
+            context.load_cert_chain(config.tls_cert, config.tls_key, password="")
+            if config.tls_ca:
+                context.load_verify_locations(config.tls_ca)
+        except OSError as error:  # includes ssl.SSLError
+            reason = getattr(error, "reason", None) or error.strerror
+            files = " or ".join(filter(None, (config.tls_cert, config.tls_key, config.tls_ca)))
+            raise ValueError(f"invalid certificate in {files}: {reason}") from None
+        return context
+
+
+def read_secret_file(path: str) -> tuple[bytes, ...]:
+    """Return the secrets in a file, one per line.
+
+    Raises:
+        ValueError: The file is unreadable, not private or empty, or a secret is too short.
+    """
+    lines = [line.strip() for line in read_private_file(path).splitlines()]
+    secrets = tuple(line for line in lines if line)
+    if not secrets:
+        raise ValueError(f"{path} is empty")
+    if min(map(len, secrets)) < MIN_SECRET_BYTES:
+        raise ValueError(
+            f"{path}: a secret must be at least {MIN_SECRET_BYTES} bytes;"
+            " generate one with: openssl rand -hex 32"
+        )
+    return secrets
+
+
+def read_private_file(path: str) -> bytes:
+    """Return a file's contents. Raises ValueError if it is unreadable or not private."""
+    try:
+        with open(path, "rb") as file:
+            if has_loose_permissions(file.fileno()):
+                raise ValueError(f"{path} is accessible to other users; run: chmod go= {path}")
+            return file.read()
+    except OSError as error:
+        raise ValueError(f"{path}: {error.strerror}") from None

@@ -1,0 +1,62 @@
+"""Start-up and supervision in a degraded environment."""
+
+import subprocess
+import sys
+
+import pytest
+
+from counter.runtime import portability
+from tests.helpers import DEADLINE_S, PROGRAM
+
+CRASH_A_THREAD = """
+def crash(self):
+    raise MemoryError
+Server.service_actions = crash
+"""
+HANG_THE_ACCEPT_LOOP = """
+process.POLL_INTERVAL_S = 0.01
+counter_server.STOP_TIMEOUT_S = 0
+Server.service_actions = lambda self: threading.Event().wait()
+"""
+RUN_OUT_OF_THREADS = "threading.stack_size(2**60)"
+
+
+def run_python(*arguments):
+    command = [sys.executable, *arguments]
+    return subprocess.run(
+        command, cwd=PROGRAM.parent, capture_output=True, text=True, timeout=DEADLINE_S
+    )
+
+
+def test_missing_dependency_is_reported_in_one_line():
+    result = run_python("-S", "-E", PROGRAM)  # -S hides site-packages
+    assert result.returncode == 1
+    (line,) = result.stderr.splitlines()
+    assert "pip install requests" in line
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [CRASH_A_THREAD, HANG_THE_ACCEPT_LOOP, RUN_OUT_OF_THREADS],
+    ids=["crash", "hang", "no-threads"],
+)
+def test_node_exits_with_an_error_when_a_thread_fails(fault):
+    script = [
+        "import threading, counter_server",
+        "from counter.http.server import Server",
+        "from counter.runtime import process",
+        fault,
+        "counter_server.main(['--port=0', '--drain-timeout=0'])",
+    ]
+    result = run_python("-c", "\n".join(script))
+    assert result.returncode == 1
+    assert "CRITICAL counter.server: exiting" in result.stderr
+
+
+@pytest.mark.parametrize("fcntl", [portability.fcntl, None], ids=["fcntl", "fallback"])
+def test_lock_file_is_exclusive(monkeypatch, tmp_path, fcntl):
+    monkeypatch.setattr(portability, "fcntl", fcntl)
+    path = str(tmp_path / "lock")
+    with portability.lock_file(path), pytest.raises(BlockingIOError):
+        portability.lock_file(path)
+    portability.lock_file(path).close()
