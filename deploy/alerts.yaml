@@ -1,11 +1,11 @@
-# Alerts for Prometheus.  docs/operations.md tells what to do about each of them.  Copy this file
-# beside prometheus.yml, and write there:
+# Prometheus alerting rules; the runbook is in docs/operations.md. Copy this file next to
+# prometheus.yml and add:
 #
 #     rule_files: [alerts.yaml]
 #     scrape_configs:
-#       - job_name: counter  # the alerts need this name
+#       - job_name: counter  # the rules depend on this name
 #         static_configs: [{targets: ["box1:8080", "box2:8080", "box3:8080"]}]
-#         # If the nodes speak TLS:
+#         # If the nodes use TLS:
 #         scheme: https
 #         tls_config: {ca_file: ca.crt}
 
@@ -16,12 +16,12 @@ groups:
         expr: up{job="counter"} == 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} does not answer."}
+        annotations: {summary: "{{ $labels.instance }} is not responding."}
 
       - alert: CounterNodeRestarts
         expr: changes(process_start_time_seconds{job="counter"}[15m]) > 2
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} restarts again and again."}
+        annotations: {summary: "{{ $labels.instance }} keeps restarting."}
 
       - alert: CounterNodesSeparated
         expr: >
@@ -39,7 +39,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.address }} lacks {{ $value }} increments of {{ $labels.instance }}."
+          summary: "{{ $labels.address }} is {{ $value }} increments behind {{ $labels.instance }}."
 
       - alert: CounterMessagesFail
         expr: >
@@ -47,12 +47,12 @@ groups:
           > 0.1 * rate(counter_gossip_messages_sent_total[5m])
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "Messages of {{ $labels.instance }} to other nodes fail."}
+        annotations: {summary: "Requests from {{ $labels.instance }} to live peers are failing."}
 
       - alert: CounterMessagesRefused
         expr: increase(counter_gossip_messages_refused_total[5m]) > 0
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} refuses messages of another node."}
+        annotations: {summary: "{{ $labels.instance }} is rejecting peer requests."}
 
       - alert: CounterRequestsFail
         expr: >
@@ -60,13 +60,13 @@ groups:
           (rate(counter_http_requests_total{route!="/readyz", status=~"500|503|507"}[5m])) > 0
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} answers {{ $labels.status }}."}
+        annotations: {summary: "{{ $labels.instance }} is returning {{ $labels.status }}."}
 
       - alert: CounterDataNotSaved
         expr: counter_data_ok == 0 or counter_data_lag_seconds > 10
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "The data file of {{ $labels.instance }} lacks increments."}
+        annotations: {summary: "{{ $labels.instance }} is not saving increments to disk."}
 
       - alert: CounterClocksDiffer
         expr: abs(counter_peer_clock_skew_seconds) > 10

@@ -1,11 +1,10 @@
-# The nodes of compose.yaml, and each keeps its counts in a volume of its own, too.  From the root
-# of the project:
+# Adds a data volume to each node in compose.yaml. From the project root:
 #
 #     OWNER=$(id -u) docker compose -f deploy/compose.yaml -f deploy/compose.data.yaml up --build
 
 x-node: &node
   command:
-    - --host=0.0.0.0
+    - "--host=::"
     - --secret-file=/run/secrets/counter
     - --peers=node1:8080,node2:8080,node3:8080
     - --data=/data/counter.db

@@ -1,17 +1,17 @@
-# The nodes of compose.yaml with TLS and tokens.  These files must be in the folder deploy:
+# Adds TLS and tokens to compose.yaml. Put these files in deploy/:
 #
-#     ca.crt              the certificate of your authority
+#     ca.crt              your CA certificate
 #     node.crt, node.key  a certificate for the names node1, node2, node3 and localhost
-#     tokens              the tokens of the clients
+#     tokens              client tokens
 #
-# docs/operations.md shows how to make them.  From the root of the project:
+# docs/operations.md shows how to create them. From the project root:
 #
 #     chmod 600 deploy/node.key deploy/tokens
 #     OWNER=$(id -u) docker compose -f deploy/compose.yaml -f deploy/compose.tls.yaml up --build
 
 x-node: &node
   command:
-    - --host=0.0.0.0
+    - "--host=::"
     - --secret-file=/run/secrets/counter
     - --peers=node1:8080,node2:8080,node3:8080
     - --tls-cert=/run/secrets/node.crt

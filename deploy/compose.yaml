@@ -1,4 +1,4 @@
-# Three nodes on one machine, at localhost:8080, 8081 and 8082.  From the root of the project:
+# Three nodes on one machine, at localhost:8080, 8081 and 8082.  From the project root:
 #
 #     openssl rand -hex 32 > deploy/secret && chmod 600 deploy/secret
 #     OWNER=$(id -u) docker compose -f deploy/compose.yaml up --build
@@ -11,17 +11,17 @@ x-node: &node
     dockerfile: deploy/Dockerfile
   image: counter-server
   command:
-    - --host=0.0.0.0
+    - "--host=::"
     - --secret-file=/run/secrets/counter
     - --peers=node1:8080,node2:8080,node3:8080
-  # In the container, the secret has the owner and the permissions of the file outside.
+  # The mounted secret keeps its owner and mode from the host.
   user: ${OWNER:-1000}:65532
   secrets: [counter]
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   restart: unless-stopped
-  # The nodes hand their counts over, which takes --drain-timeout and up to 10 seconds more.
+  # A graceful shutdown takes up to --drain-timeout plus 10 seconds.
   stop_grace_period: 20s
 
 services:

@@ -74,7 +74,7 @@ def test_a_node_accepts_its_options(name, options, tmp_path):
     secret = write_private(tmp_path / "secret", "s" * 32)
     line = re.sub(r"(--secret-file[ =])\S+", rf"\1{secret}", " ".join(options))
     config = parse_arguments(line.split())
-    assert config.host == "0.0.0.0"
+    assert config.host == "::"
     assert config.peers
     assert bool(config.data) == ("data" in name or name == "tls")
     assert TLS_OPTIONS.issubset(re.findall("--[a-z-]+", line)) == ("tls" in name)

@@ -19,11 +19,20 @@ from counter.runtime.config import Config
 PORT_SUFFIX = re.compile(r"\.?(:[0-9]*)?\Z")  # includes the trailing dot of an absolute name
 # An attacker cannot register an IP address or a name under .localhost (RFC 6761).
 SAFE_HOST = re.compile(r"[0-9.]+|\[[0-9a-f:.]+\]|([a-z0-9_-]+\.)*localhost")
+LOOPBACK_ALIASES = {  # from the default /etc/hosts of common distributions
+    "ip6-localhost",
+    "ip6-loopback",
+    "localhost.localdomain",
+    "localhost4",
+    "localhost4.localdomain4",
+    "localhost6",
+    "localhost6.localdomain6",
+}
 
 
 def list_host_names(config: Config, listen_ip: str) -> frozenset[str]:
     """Return the host names that a node bound to `listen_ip` accepts; "*" means any."""
-    names = {"", socket.gethostname().lower(), *config.allow_host}
+    names = {"", socket.gethostname().lower(), *LOOPBACK_ALIASES, *config.allow_host}
     if not config.allow_host and not ipaddress.ip_address(listen_ip).is_loopback:
         names.add("*")
     if config.advertise:

@@ -1,43 +1,30 @@
 """Handlers that describe the node: peers, health checks, the index and the dashboard."""
 
-import base64
-import hashlib
 import time
 from pathlib import Path
 
-from counter import __version__
+from counter import __version__, dashboard
 from counter.api.handlers import AppContext, Request, json_response
 from counter.api.metrics import count_unconfirmed
 from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
 
-FOLDER = Path(__file__).parent
-OPENAPI = (FOLDER / "openapi.json").read_text().replace("VERSION", __version__)
-PAGE = (FOLDER / "page.html").read_text()
+OPENAPI_FILE = Path(__file__).with_name("openapi.json")
+OPENAPI = OPENAPI_FILE.read_text(encoding="utf-8").replace("VERSION", __version__)
+INDEX = f"""\
+counter-server {__version__}
 
+POST /increment[/NAME]   add 1 to a counter, or ?amount=N
+GET  /count[/NAME]       read a counter
+GET  /counts             list counters
+GET  /peers              list cluster members
+GET  /healthz, /readyz   liveness and readiness
+GET  /metrics            Prometheus metrics
+GET  /openapi.json       the full API
 
-def hash_inline(tag: str) -> str:
-    """Return the hash of the only script or style in the page, for the policy below."""
-    _, _, rest = PAGE.partition(f"<{tag}>")
-    text, _, _ = rest.partition(f"</{tag}>")
-    digest = hashlib.sha256(text.encode()).digest()
-    return f"'sha256-{base64.b64encode(digest).decode()}'"
-
-
-# The page consists of one file.  The browser must not load or run anything else.
-CONTENT_SECURITY_POLICY = (
-    f"default-src 'none'; script-src {hash_inline('script')};"
-    f" style-src {hash_inline('style')};"
-    " img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none';"
-    " frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
-)
-PAGE_HEADERS = (
-    ("Content-Security-Policy", CONTENT_SECURITY_POLICY),
-    ("X-Content-Type-Options", "nosniff"),
-    ("Referrer-Policy", "no-referrer"),
-    ("Cache-Control", "no-cache"),
-)
+Open this URL in a browser for the dashboard.
+"""
 
 
 def show_peers(request: Request) -> Response:
@@ -114,5 +101,10 @@ def show_openapi(request: Request) -> Response:
 
 
 def show_index(request: Request) -> Response:
-    """GET /: return the dashboard."""
-    return Response(200, PAGE.encode(), PAGE_HEADERS, "text/html; charset=utf-8")
+    """GET /: return the dashboard to browsers, and a short index to other clients."""
+    vary = (("Vary", "Accept"),)
+    if "text/html" in request.head.headers.get("accept", ""):
+        return Response(
+            200, dashboard.HTML, vary + dashboard.HEADERS, "text/html; charset=utf-8"
+        )
+    return Response(200, INDEX.encode(), vary, "text/plain; charset=utf-8")

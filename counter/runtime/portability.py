@@ -21,6 +21,12 @@ resource = _import_optional("resource")
 SIGHUP: signal.Signals | None = getattr(signal, "SIGHUP", None)
 
 
+def unblock_signals(signals: tuple[int, ...]) -> None:
+    """Remove signals from the mask that this thread inherited."""
+    if hasattr(signal, "pthread_sigmask"):
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, signals)
+
+
 def raise_file_limit(needed: int) -> None:
     """Raise the soft limit on open files to `needed`, as far as the hard limit allows."""
     if resource is None:

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from typing import NoReturn
 
-from counter.runtime.portability import SIGHUP
+from counter.runtime.portability import SIGHUP, unblock_signals
 
 log = logging.getLogger("counter.server")
 
@@ -41,6 +41,7 @@ def exit_on_signals() -> None:
     """
     for number in STOP_SIGNALS:
         signal.signal(number, lambda number, _: os._exit(128 + number))
+    unblock_signals(STOP_SIGNALS)  # the container image starts with SIGTERM blocked
 
 
 class Supervisor:

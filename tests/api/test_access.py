@@ -9,6 +9,9 @@ SHOP = "https://shop.example"
     "host, status",
     [
         ("localhost", 200),
+        ("counter.localhost:8080", 200),
+        ("ip6-localhost", 200),
+        ("evil-localhost", 421),
         ("localhost.:8080", 200),
         ("127.0.0.1:80", 200),
         ("[::1]:8080", 200),

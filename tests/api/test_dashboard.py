@@ -10,7 +10,7 @@ from itertools import pairwise
 import pytest
 import requests
 
-from counter.api.status import PAGE
+from counter.dashboard import HTML
 from tests.helpers import wait_until, write_private
 
 errors = pytest.importorskip("selenium.common.exceptions")
@@ -33,7 +33,7 @@ const found = [];
 const width = document.documentElement.clientWidth;
 if (document.documentElement.scrollWidth > width) found.push("the page is too wide");
 for (const element of document.querySelectorAll("body *")) {
-  if (!element.checkVisibility() || element.closest("#pills, .unseen")) continue;
+  if (!element.checkVisibility() || element.closest("#pills, .sr-only")) continue;
   const {left, right} = element.getBoundingClientRect();
   const isInside = left >= -1 && right <= width + 1;
   const isCut = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1;
@@ -50,25 +50,25 @@ return rows.filter(row => row.offsetHeight > 49).map(row => row.innerText);
 
 # The contrast is that of WCAG 2.2.
 FIND_PALE_TEXTS = """
-const parse = colour => colour.match(/[\\d.]+/g).map(Number);
+const parse = color => color.match(/[\\d.]+/g).map(Number);
 const light = ([red, green, blue]) => [red, green, blue].map(part => {
   part /= 255;
   return part <= .04045 ? part / 12.92 : ((part + .055) / 1.055) ** 2.4;
 }).reduce((sum, part, index) => sum + part * [.2126, .7152, .0722][index], 0);
 const findBackground = element => {
-  const colour = parse(getComputedStyle(element).backgroundColor);
-  return colour[3] === 0 ? findBackground(element.parentElement) : colour;
+  const color = parse(getComputedStyle(element).backgroundColor);
+  return color[3] === 0 ? findBackground(element.parentElement) : color;
 };
 const found = [];
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
 while (texts.nextNode()) {
   const element = texts.currentNode.parentElement;
   const isShown = element.checkVisibility({opacityProperty: true});
-  const isText = texts.currentNode.textContent.trim() && !element.closest("script, .unseen");
+  const isText = texts.currentNode.textContent.trim() && !element.closest("script, .sr-only");
   if (!isShown || !isText) continue;
   const style = getComputedStyle(element);
-  const colour = parse(element.closest("svg") ? style.fill : style.color);
-  const [dark, bright] = [light(colour), light(findBackground(element))].sort((a, b) => a - b);
+  const color = parse(element.closest("svg") ? style.fill : style.color);
+  const [dark, bright] = [light(color), light(findBackground(element))].sort((a, b) => a - b);
   const contrast = (bright + .05) / (dark + .05);
   if (contrast < 4.5) found.push(`${contrast.toFixed(1)}: ${element.outerHTML}`);
 }
@@ -174,7 +174,7 @@ def page(browser):
 
 
 def test_the_page_has_at_most_60_kilobytes():
-    assert len(PAGE.encode()) <= 60_000
+    assert len(HTML) <= 60_000
 
 
 # What the page shows in each state.
@@ -252,22 +252,22 @@ def test_a_lost_peer_is_the_first_thing_one_sees(page, start_process):
     wait_until(lambda: len(first.client.list_active_peers()) == 2)
     first.client.post("/increment/orders")
     page.open(first.client)
-    assert not page.find("#trouble").is_displayed()
+    assert not page.find("#problem").is_displayed()
     others[0].kill()
     lost = others[0].client.address
-    page.wait_for("#trouble", f"{lost} has been lost")
-    assert page.browser.title.startswith("! 1 lost")
+    page.wait_for("#problem", f"{lost} has been unreachable")
+    assert page.browser.title.startswith("! 1 down")
     page.check_layouts()
     first.kill()
-    page.wait_for("#trouble", "This node has not answered")
+    page.wait_for("#problem", "This node has not responded")
     page.check_layouts()
-    assert page.read("#trouble a") == others[1].client.address
+    assert page.read("#problem a") == others[1].client.address
     others[1].client.post("/increment/orders")
-    page.click("#trouble a")
-    page.wait_for("#trouble", "This node is alone")
+    page.click("#problem a")
+    page.wait_for("#problem", "This node has no live peers")
 
 
-def test_trouble_moves_no_row_under_the_pointer(page, start_node, tmp_path):
+def test_problem_moves_no_row_under_the_pointer(page, start_node, tmp_path):
     """Otherwise it is the first thing one sees."""
     folder = tmp_path / "disk"
     folder.mkdir()
@@ -280,7 +280,7 @@ def test_trouble_moves_no_row_under_the_pointer(page, start_node, tmp_path):
     page.point_at(row)
     folder.rename(tmp_path / "elsewhere")
     node.post("/increment/orders")
-    page.wait_for("#trouble", "The data file fails")
+    page.wait_for("#problem", "Cannot write the data file")
     assert row.rect == position
     page.point_at(page.find("#cluster"))
     wait_until(lambda: row.rect["y"] > position["y"])
@@ -288,22 +288,22 @@ def test_trouble_moves_no_row_under_the_pointer(page, start_node, tmp_path):
     position = row.rect
     page.point_at(row)
     (tmp_path / "elsewhere").rename(folder)
-    wait_until(lambda: not page.find("#trouble").is_displayed())
+    wait_until(lambda: not page.find("#problem").is_displayed())
     assert row.rect == position
 
 
 @pytest.mark.parametrize(
-    "options, trouble",
+    "options, problem",
     [
         ({"peers": ("127.0.0.1:1",)}, "it waits for 127.0.0.1:1"),
         ({"max_counters": 1}, "--max-counters"),
     ],
 )
-def test_the_page_says_what_an_operator_can_do(page, start_node, options, trouble):
+def test_the_page_says_what_an_operator_can_do(page, start_node, options, problem):
     node = start_node(**options)
     node.post("/increment/orders")
     page.open(node)
-    page.wait_for("#trouble", trouble)
+    page.wait_for("#problem", problem)
     page.check_layouts()
 
 
@@ -323,21 +323,21 @@ def guarded_node(start_node, tmp_path):
 @pytest.mark.parametrize("token", ["see", "part"])
 def test_a_token_decides_what_the_page_offers(page, guarded_node, token):
     page.open_url(f"http://{guarded_node.address}/#orders")
-    page.wait_for("#sign-in", "This node asks for a token")
+    page.wait_for("#sign-in", "This node requires a token")
     page.check_layouts()
     page.find("#token").send_keys(token, Keys.ENTER)
     page.wait_for("#value", "5")
     page.check_layouts()
     if token == "see":
         assert page.read("#read-only") == "read-only"
-        assert not page.find("#by-hand").is_displayed()
+        assert not page.find("#edit").is_displayed()
     else:
-        page.click("#by-hand")
+        page.click("#edit")
         page.click("#add")
-        page.wait_for("#said", "this token may change only counters whose names begin with")
+        page.wait_for("#toast", "this token can only change counters that start with")
     assert guarded_node.count("orders") == 5
     page.click("#sign-out")
-    page.wait_for("#sign-in", "This node asks for a token")
+    page.wait_for("#sign-in", "This node requires a token")
 
 
 def test_a_read_only_page_offers_no_changes(page, start_node):
@@ -345,25 +345,25 @@ def test_a_read_only_page_offers_no_changes(page, start_node):
     node.post("/increment/orders")
     page.open(node, "orders")
     page.wait_for("#read-only", "read-only")
-    assert not page.find("#by-hand").is_displayed()
+    assert not page.find("#edit").is_displayed()
 
 
 def test_the_button_under_the_pointer_stays_that_of_its_counter(page, node):
     """Ten counters that belong above it wait until somebody wants to see them."""
     node.post("/increments", json={"orders": 5, "views": 3})
     page.open(node)
-    page.click("#by-hand")
+    page.click("#edit")
     button = page.find('[aria-label="+1 to views"]')
     page.point_at(button)
     node.post("/increments", json={f"a{number}": 1000 for number in range(10)})
     page.wait_for("#new", "10 new – show")
     webdriver.ActionChains(page.browser).click().perform()
     wait_until(lambda: node.count("views") == 4)
-    page.wait_for("#said", "views +1")
+    page.wait_for("#toast", "views +1")
     assert page.list_names() == ["orders", "views"]
     page.click("#new")
     assert len(page.list_names()) == 12
-    page.click("#said button")
+    page.click("#toast button")
     wait_until(lambda: node.count("views") == 3)
     assert node.count("orders") == 5
 
@@ -372,13 +372,13 @@ def test_a_new_value_is_set_only_after_a_question(page, node):
     node.post("/increment/shop/über uns?amount=1234")
     page.open(node)
     page.click(".pick")
-    page.click("#by-hand")
+    page.click("#edit")
     page.click("#set")
-    assert page.read("#question-text").startswith("shop/über uns is 1,234 now.")
+    assert page.read("#question-text").startswith("shop/über uns is currently 1,234.")
     page.click("#cancel")
     assert node.count("shop/über uns") == 1234
     page.click("#set")
-    page.find("#answer").send_keys(Keys.BACKSPACE, "70")
+    page.find("#new-value").send_keys(Keys.BACKSPACE, "70")
     page.click("#confirm")
     page.wait_for("#value", "70")
     assert node.count("shop/über uns") == 70
@@ -435,7 +435,7 @@ def test_the_page_works_behind_a_proxy(page, node):
         threading.Thread(target=proxy.serve_forever).start()
         page.open_url(f"http://127.0.0.1:{proxy.server_port}/counters/#shop/orders")
         page.wait_for("#value", "1")
-        page.click("#by-hand")
+        page.click("#edit")
         page.click("#add")
         page.wait_for("#value", "2")
         page.browser.get("about:blank")

@@ -84,7 +84,7 @@ def test_a_node_goes_on_while_its_data_file_fails(start_node, tmp_path):
 
 def test_the_page_loads_and_runs_nothing_else(node):
     """Its policy allows the scripts and styles in the page, by their hashes, and no others."""
-    response = node.get("/")
+    response = node.get("/", headers={"Accept": "text/html"})
     policy = response.headers["Content-Security-Policy"]
     assert policy.startswith("default-src 'none'; ")
     inline = re.findall(r"<(script|style)>(.*?)</\1>", response.text, re.DOTALL)
@@ -95,7 +95,14 @@ def test_the_page_loads_and_runs_nothing_else(node):
     assert not re.search(r"(src|href)=[\"']?(https?:)?//", response.text)
 
 
-# The command `check`.
+def test_root_is_a_short_index_outside_a_browser(node):
+    response = node.get("/")
+    assert response.headers["Vary"] == "Accept"
+    assert "POST /increment" in response.text
+    assert len(response.text.splitlines()) < 20
+
+
+# The `check` command.
 
 
 def test_check_tells_whether_a_node_answers_and_whether_it_is_ready(

@@ -1,4 +1,4 @@
-# Three nodes that keep their counts in memory.  The image must be one that the cluster can pull:
+# Three in-memory nodes. Push the image to a registry that your cluster can pull from, then:
 #
 #     openssl rand -hex 32 > secret
 #     kubectl create secret generic counter --from-file=secret

@@ -1,6 +1,6 @@
-# The resources of ../base, ../data and ../tls.  kustomization.yaml says how to use them.
+# Resources shared by all overlays. See kustomization.yaml for usage.
 
-# For the nodes: a name with the addresses of all pods, even of those that are not ready yet.
+# Headless service for peer discovery. It includes pods that are not ready yet.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,13 +13,14 @@ spec:
   ports:
     - {name: http, port: 8080, targetPort: http}
 ---
-# For clients: one address that leads to the nodes that are ready.
+# Client-facing service, which balances across ready pods.
 apiVersion: v1
 kind: Service
 metadata:
   name: counter
   labels: {app: counter}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app: counter}
   ports:
     - {name: http, port: 8080, targetPort: http}
@@ -42,7 +43,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # For preStop, for --drain-timeout, and for the last answers.
+      # Covers preStop, --drain-timeout and in-flight requests.
       terminationGracePeriodSeconds: 25
       securityContext:
         runAsNonRoot: true
@@ -50,7 +51,7 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
-      # The counts live as long as one node does, so the nodes should be on different machines.
+      # Counts survive as long as one node does, so spread the pods across machines.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -62,14 +63,14 @@ spec:
           image: counter-server
           imagePullPolicy: IfNotPresent
           args:
-            - --host=0.0.0.0
+            - "--host=::"
             - --secret-file=/run/secrets/counter/secret
             - --peers=counter-nodes:8080
             - --log-format=json
           ports:
             - {name: http, containerPort: 8080}
           lifecycle:
-            # Clients still come to this pod until every machine knows that it ends.
+            # Keep serving until the endpoint's removal has propagated.
             preStop:
               exec:
                 command: [sleep, "5"]
@@ -78,9 +79,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 60
-          # This restarts one pod that hangs for good.  A flood or a slow network hits all pods at
-          # once and must not restart them, because a restarted pod forgets what no other pod has.
-          # So it takes five minutes without any answer.
+          # Allow five minutes. Overload or a slow network affects every pod at once, and
+          # restarting them all would lose the in-memory counts.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
@@ -90,8 +90,7 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
-          # A node with as many counters, idempotency keys and connections as its options allow
-          # needs 0.9 GB, and 25 MB for each pod that has counted and was killed.
+          # Sized for a node at its default limits for counters, idempotency keys and connections.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 1.5Gi}
@@ -105,7 +104,7 @@ spec:
         - name: secret
           secret: {secretName: counter}
 ---
-# When machines are drained, one node stops at a time, so the others have its counts.
+# Evict one pod at a time, so that the others keep its counts.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

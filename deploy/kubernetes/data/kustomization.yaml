@@ -1,4 +1,4 @@
-# The nodes of ../base, and each keeps its counts in a volume of its own, too:
+# Adds a persistent volume to each node in ../base:
 #
 #     kubectl apply -k deploy/kubernetes/data
 

@@ -1,12 +1,11 @@
-# The nodes of ../data with TLS and tokens.  Their certificate is for the names counter-nodes, by
-# which the pods find each other, and counter, which clients use.  docs/operations.md shows how to
-# make these files:
+# Adds TLS and tokens to ../data. The certificate must cover counter-nodes (used by peers) and
+# counter (used by clients). docs/operations.md shows how to create these files:
 #
 #     kubectl create secret generic counter --from-file=secret --from-file=tokens \
 #         --from-file=ca.crt --from-file=node.crt --from-file=node.key
 #     kubectl apply -k deploy/kubernetes/tls
 #
-# A change of the secret reaches the pods within two minutes.  Then let them read it again:
+# An updated secret reaches the pods within two minutes. Then reload it:
 #
 #     for pod in counter-0 counter-1 counter-2; do kubectl exec $pod -- sh -c 'kill -HUP 1'; done
 

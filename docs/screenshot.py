@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Make page.png: the web page of one of three nodes, after a quarter of an hour of traffic.
+"""Regenerate dashboard.png from a three-node cluster after 15 minutes of traffic.
 
-This needs chromium, chromedriver and the ports 8080 to 8082.
+Requires chromium, chromedriver and ports 8080 to 8082.
 """
 
 import math
@@ -22,7 +22,7 @@ FLAGS = ["--headless=new", "--no-sandbox", "--hide-scrollbars"]
 SIZE = {"width": 1280, "height": 640, "deviceScaleFactor": 1, "mobile": False}
 TRAFFIC_S = 910
 
-# How often each batch of counters is incremented, compared with the others.
+# The relative frequency of each batch.
 BATCHES = {
     ("orders", "orders@1d:400"): 9,
     ("views/home", "views/home@1h"): 30,
@@ -32,7 +32,7 @@ BATCHES = {
 
 
 def send_traffic():
-    """Increment counters at all nodes, sometimes more often and sometimes less."""
+    """Increment counters on random nodes at a varying rate."""
     began = time.monotonic()
     while time.monotonic() < began + TRAFFIC_S:
         (names,) = random.choices(list(BATCHES), list(BATCHES.values()))
@@ -42,7 +42,7 @@ def send_traffic():
         time.sleep(random.expovariate(per_second))
 
 
-def take_picture():
+def take_screenshot():
     options = webdriver.ChromeOptions()
     for flag in FLAGS:
         options.add_argument(flag)
@@ -51,7 +51,7 @@ def take_picture():
         browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", SIZE)
         browser.get("http://localhost:8080/#orders")
         time.sleep(5)
-        browser.save_screenshot(str(FOLDER / "page.png"))
+        browser.save_screenshot(str(FOLDER / "dashboard.png"))
 
 
 processes = []
@@ -61,7 +61,7 @@ try:
         processes.append(subprocess.Popen([sys.executable, PROGRAM, *options]))
         time.sleep(5)
     send_traffic()
-    take_picture()
+    take_screenshot()
 finally:
     for process in processes:
         process.terminate()
