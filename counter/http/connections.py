@@ -69,12 +69,8 @@ class Connection:
 
     def is_abandoned(self) -> bool:
         """Return whether this is a stream whose client has disconnected."""
-        if not self.is_streaming:
-            return False
         # The client has nothing more to send, so a readable socket means end of file.
-        with Selector() as selector:
-            selector.register(self.socket, selectors.EVENT_READ)
-            return bool(selector.select(0))
+        return self.is_streaming and is_readable(self.socket)
 
 
 class ConnectionTable:
@@ -167,6 +163,13 @@ class ConnectionTable:
                         connection.interrupt(stopping())
                 self._lock.wait_for(lambda: not self._open, STALL_S / 10)
             return not self._open
+
+
+def is_readable(sock: socket.socket) -> bool:
+    """Return whether recv() or accept() would complete without blocking."""
+    with Selector() as selector:
+        selector.register(sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
 
 
 def _choose_victim(connections: set[Connection], now: float) -> Connection | None:

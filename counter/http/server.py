@@ -18,7 +18,7 @@ from socketserver import TCPServer
 from time import monotonic, sleep, time
 from typing import Any
 
-from counter.http.connections import ConnectionTable, Phase
+from counter.http.connections import ConnectionTable, Phase, is_readable
 from counter.http.protocol import (
     BodyReader,
     HttpError,
@@ -33,6 +33,8 @@ from counter.runtime.credentials import Certificates
 log = logging.getLogger("counter.http")
 
 DEADLINE_CHECK_INTERVAL_S = 0.5
+SLOW_ACCEPT_S = 0.001  # several times what an accept takes without contention
+MAX_YIELD_S = 0.1
 LINGER_S = 1.0
 SHORTAGE_PAUSE_S = 0.002  # lets an evicted connection release its thread and descriptor
 TLS_HANDSHAKE = 0x16  # the first byte that a TLS client sends
@@ -65,6 +67,8 @@ class Server(ThreadingHTTPServer):
         self.tls = tls
         self.connections = ConnectionTable(max_connections)
         self.last_tick = monotonic()  # when the accept loop last checked deadlines
+        self.yield_until = 0.0  # keep-alive connections pause until this monotonic time
+        self._accepted_at: float | None = None
         self._thread = threading.Thread(target=self.serve_forever, name="accept", daemon=True)
 
         if host == "::" and not socket.has_dualstack_ipv6():
@@ -106,6 +110,7 @@ class Server(ThreadingHTTPServer):
 
     def get_request(self) -> tuple[socket.socket, Any]:
         """Accept a connection. The base class would spin when file descriptors run out."""
+        self._accepted_at = monotonic()
         try:
             return self.socket.accept()
         except OSError as error:
@@ -134,11 +139,19 @@ class Server(ThreadingHTTPServer):
         request.close()
 
     def service_actions(self) -> None:
-        """Enforce deadlines. serve_forever() calls this at least twice a second."""
+        """Enforce deadlines and fairness. Runs after each accept, and twice a second."""
         now = monotonic()
         if now - self.last_tick >= DEADLINE_CHECK_INTERVAL_S:
             self.last_tick = now
             self.connections.expire(now)
+        # This thread competes for the GIL with every busy connection. When it falls behind,
+        # make them yield, or a health check could sit in the backlog for seconds.
+        if self._accepted_at is not None:
+            elapsed_s, self._accepted_at = now - self._accepted_at, None
+            if elapsed_s > SLOW_ACCEPT_S and is_readable(self.socket):
+                self.yield_until = max(
+                    self.yield_until, now + min(10 * elapsed_s, MAX_YIELD_S)
+                )
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log bugs only. The base class prints a traceback whenever a client disconnects."""
@@ -253,7 +266,10 @@ class RequestHandler(BaseHTTPRequestHandler):
             response.headers += (("Connection", "keep-alive"),)
         self._send(response)
         self.close_connection = False
-        slot.state = (Phase.IDLE, monotonic())
+        now = monotonic()
+        slot.state = (Phase.IDLE, now)
+        if now < self.server.yield_until:
+            sleep(self.server.yield_until - now)
 
     do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
 
