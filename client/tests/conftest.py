@@ -1,54 +1,63 @@
+import contextlib
 import signal
 
 import pytest
 from counter_client import Counters
-from counter_testing import counter_node, run_node
-from scripted_node import PATIENT, ScriptedNode
+from counter_client.testing import counter_node, run_node
+from scripted_node import GENEROUS_TIMEOUTS, ScriptedNode
+
+from tests.helpers import wait_until
 
 __all__ = ["counter_node"]
 
-if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # by a shell script, for its jobs
+if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # inherited from a background shell job
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture
 def one_round(monkeypatch):
-    """Let calls fail after they have tried each node once, instead of at their deadline."""
-    monkeypatch.setattr("counter_client.BACKOFF_S", 1e9)
-    monkeypatch.setattr("counter_client.BACKOFF_MAX_S", 0.001)
+    """Make calls fail after trying each node once, rather than at their deadline."""
+    monkeypatch.setattr("counter_client.router.INITIAL_BACKOFF_S", 1e9)
+    monkeypatch.setattr("counter_client.buffer.RETRY_DELAY_S", 0.001)
 
 
 @pytest.fixture(scope="session")
 def shared_node():
-    """The URL of a real node for all tests that use counters of their own."""
-    with run_node("--heartbeat-interval", "0.2") as url:
+    """The URL of a real node. Tests that share it must use distinct counter names."""
+    with run_node() as url:
         yield url
 
 
+@pytest.fixture(scope="session")
+def shared_cluster():
+    """The URLs of three real nodes that have all joined."""
+    with contextlib.ExitStack() as stack:
+        urls = [stack.enter_context(run_node())]
+        seed = urls[0].removeprefix("http://")
+        urls += [stack.enter_context(run_node("--peers", seed)) for _ in range(2)]
+        with Counters(urls) as counters:
+            wait_until(lambda: not counters.peers().problems)
+            wait_until(
+                lambda: all(counters.inspect(url, "/readyz").status == 200 for url in urls)
+            )
+        yield urls
+
+
 @pytest.fixture
-def connect():
-    """Return a function that creates a client, which is closed after the test."""
-    clients = []
+def connect(monkeypatch):
+    """A factory for clients that try their servers in the given order."""
+    monkeypatch.setattr("counter_client.router.jitter.sample", lambda nodes, _: nodes)
+    with contextlib.ExitStack() as stack:
 
-    def connect(*servers, **settings):
-        settings = {"discover": False, **PATIENT, **settings}
-        clients.append(Counters([str(server) for server in servers], **settings))
-        return clients[-1]
+        def connect(*servers, **options):
+            options = {"discover": False, **GENEROUS_TIMEOUTS, **options}
+            return stack.enter_context(Counters(map(str, servers), **options))
 
-    yield connect
-    for client in clients:
-        client.close()
+        yield connect
 
 
 @pytest.fixture
 def script():
-    """Return a function that starts a ScriptedNode, which ends with the test."""
-    nodes = []
-
-    def script(*actions):
-        nodes.append(ScriptedNode(actions))
-        return nodes[-1]
-
-    yield script
-    for node in nodes:
-        node.close()
+    """A factory for `ScriptedNode` servers."""
+    with contextlib.ExitStack() as stack:
+        yield lambda *actions: stack.enter_context(contextlib.closing(ScriptedNode(actions)))

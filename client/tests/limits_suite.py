@@ -8,7 +8,7 @@ import os
 import time
 
 import pytest
-from counter_limits import CounterStorage
+from counter_client.limits import CounterStorage
 from limits.storage import storage_from_string
 
 from tests import test_storage, test_strategy

@@ -1,5 +1,6 @@
-"""A server that answers requests as a test wants it."""
+"""A server that follows a script, for failures that a real node cannot produce on demand."""
 
+import contextlib
 import json
 import re
 import socket
@@ -7,14 +8,14 @@ import threading
 import time
 from http import HTTPStatus
 
-# Settings of clients, so that no test fails because the machine is busy.
-PATIENT = {"timeout": 20, "connect_timeout": 20, "deadline": 60}
+# Client options that keep tests from failing on a busy machine.
+GENEROUS_TIMEOUTS = {"timeout": 20, "connect_timeout": 20, "deadline": 60}
 
 ID = "3f0c8a52-91be-8c11-8000-000000000001"
 
 
-def answer(status, fields=None, content_type=None, **headers):
-    """Return the answer of a node as bytes."""
+def response(status, fields=None, content_type=None, **headers):
+    """Return a serialized HTTP response."""
     if content_type is None:
         content_type = "application/json" if status < 300 else "application/problem+json"
     body = json.dumps(fields or {"detail": "a reason"})
@@ -24,24 +25,25 @@ def answer(status, fields=None, content_type=None, **headers):
     return "\r\n".join(lines).encode()
 
 
-COUNTED = answer(200, {"id": ID, "name": "x", "count": 7, "counts": {"x": 7}})
-WEB_PAGE = b"<html>Bad Gateway</html>"
+COUNTED = response(200, {"id": ID, "name": "x", "count": 7, "counts": {"x": 7}})
+DEAD_NODE = "http://127.0.0.1:1"
 
-# Actions without an answer.
+# Actions other than a prompt response.
 HANG = "hang"
 CUT = "cut"
-DRIBBLE = "dribble"  # one byte after the other
+TRICKLE = "trickle"  # one byte at a time
 
 
 class ScriptedNode:
-    """A server with an action for each request; the last action is repeated.
+    """Performs one action per request, repeating the last one indefinitely.
 
-    An action is an answer in bytes, one of the constants above, or an event, after which the
-    node answers COUNTED.  `requests` are those that came, as (first line, headers, body).
+    An action is a serialized response, one of the constants above, or an event to wait for
+    before sending COUNTED. `requests` records (request line, headers, body).
     """
 
     def __init__(self, actions):
         self.requests = []
+        self._connections = []
         self._actions = list(actions)
         self._closing = threading.Event()
         self._socket = socket.create_server(("127.0.0.1", 0))
@@ -52,10 +54,24 @@ class ScriptedNode:
     def __str__(self):
         return self._url
 
+    @property
+    def keys(self):
+        """The idempotency key of each request."""
+        return [headers.get("Idempotency-Key") for _, headers, _ in self.requests]
+
+    def disconnect(self):
+        """Close all connections, and return how many have been accepted so far."""
+        for connection in self._connections:
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+        return len(self._connections)
+
     def close(self):
         self._closing.set()
         self._socket.shutdown(socket.SHUT_RDWR)
+        self._threads[0].join()
         self._socket.close()
+        self.disconnect()
         for thread in self._threads:
             thread.join(5)
 
@@ -66,6 +82,7 @@ class ScriptedNode:
             except OSError:
                 return
             thread = threading.Thread(target=self._serve, args=[connection], daemon=True)
+            self._connections.append(connection)
             self._threads.append(thread)
             thread.start()
 
@@ -76,7 +93,7 @@ class ScriptedNode:
                 while self._read_request(file) and self._act(connection):
                     pass
             except OSError:
-                pass  # the client has gone
+                pass  # the client disconnected
 
     def _read_request(self, file):
         line = file.readline().decode().strip()
@@ -91,7 +108,7 @@ class ScriptedNode:
         return True
 
     def _act(self, connection):
-        """Do what the script says.  Returns whether the connection stays open."""
+        """Perform the next action and return whether the connection stays open."""
         action = self._actions[0]
         if len(self._actions) > 1:
             del self._actions[0]
@@ -100,7 +117,7 @@ class ScriptedNode:
             action = COUNTED
         if action == HANG:
             self._closing.wait(60)
-        if action == DRIBBLE:
+        if action == TRICKLE:
             for position in range(len(COUNTED)):
                 connection.sendall(COUNTED[position : position + 1])
                 time.sleep(0.05)

@@ -1,4 +1,4 @@
-"""A buffer counts everything once, whatever happens to the process and to the nodes."""
+"""The buffer counts exactly once across node failures, forks and process exits."""
 
 import subprocess
 import sys
@@ -8,25 +8,24 @@ import time
 from pathlib import Path
 
 import pytest
-from counter_client import Refused
-from counter_testing import FakeCounters
-from scripted_node import COUNTED, CUT, ID, PATIENT, answer
+from counter_client import Refused, Unreachable
+from counter_client.testing import FakeCounters
+from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, ID, response
 
 CLIENT = Path(__file__).parents[1]
 
 
-def run_program(text, url, *arguments):
-    """Run a program that uses the client, and return its output."""
+def run_program(text, url, prelude=""):
+    """Run a script in a new interpreter, with `counters` connected to `url`."""
     start = f"""
 import os, sys
 import counter_client
-counter_client.EXIT_TIMEOUT_S = 60
-counters = counter_client.Counters({url!r}, **{PATIENT})
+counter_client.buffer.EXIT_TIMEOUT_S = 60
+counters = counter_client.Counters({url!r}, **{GENEROUS_TIMEOUTS})
 """
-    command = [sys.executable, "-c", start + textwrap.dedent(text), *arguments]
+    command = [sys.executable, "-W", "ignore", "-c", prelude + start + textwrap.dedent(text)]
     done = subprocess.run(command, cwd=CLIENT, capture_output=True, text=True)
-    assert done.stderr == ""
-    return done.stdout
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_sums_are_sent_by_name(shared_node, connect):
@@ -43,12 +42,11 @@ def test_sums_are_sent_by_name(shared_node, connect):
 @pytest.mark.parametrize(
     "failures, keys",
     [
-        ([CUT, CUT, CUT], 1),  # perhaps counted, so another key could count again
-        ([answer(503, Retry_After=60)], 2),  # after a long outage, the key would be too old
-        ([answer(400, {"type": "/problems/key-too-old"})], 2),  # the clock was wrong
+        ([CUT, CUT, CUT], 1),  # a new key could count twice
+        ([response(503, Retry_After=60)], 2),  # after a long outage, the key would be too old
     ],
 )
-def test_a_part_keeps_its_key_if_it_may_have_counted(
+def test_batch_keeps_its_key_if_it_may_have_counted(
     script, connect, one_round, failures, keys
 ):
     node = script(*failures, COUNTED)
@@ -57,76 +55,79 @@ def test_a_part_keeps_its_key_if_it_may_have_counted(
     buffer.add("y")
     assert buffer.close(60)
     assert {body for _, _, body in node.requests} == {b'{"x": 1, "y": 1}'}
-    assert len({headers["Idempotency-Key"] for _, headers, _ in node.requests}) == keys
+    assert len(set(node.keys)) == keys
 
 
-def test_a_sum_that_only_one_node_holds_was_counted(script, connect, one_round, caplog):
-    """Repeating it until a second node starts would keep all later sums waiting."""
-    node = script(answer(202, {"id": ID, "acks": 1}))
+def test_under_replicated_batch_is_not_retried(script, connect, one_round, caplog):
+    """Retrying until a second node starts would hold up every later batch."""
+    node = script(response(202, {"id": ID, "acks": 1}))
     buffer = connect(node).buffer(interval=60, acks=2)
     buffer.add("x")
     assert buffer.close(20)
     assert len(node.requests) == 1
-    assert "nodes that hold it: 1" in caplog.text
+    assert "acks=1" in caplog.text
 
 
-def test_one_wrong_name_does_not_cost_the_others(shared_node, connect, caplog):
+def test_invalid_name_is_isolated_and_reported(shared_node, connect, caplog):
     counters = connect(shared_node)
     buffer = counters.buffer()
     for number in range(50):
         buffer.add(f"good/{number}")
     buffer.add("bad/../name")
-    assert buffer.close(60)
+    assert not buffer.flush(60)
+    assert buffer.dropped == 1
+    assert buffer.close(60)  # each loss is reported once
     assert len(list(counters.counts("good/"))) == 50
     assert "bad/../name" in caplog.text
 
 
-def test_a_repetition_that_comes_too_late_is_reported(script, connect, one_round, caplog):
-    """The nodes have forgotten the key, so nobody knows whether it was counted."""
-    node = script(CUT, answer(400), COUNTED)
-    buffer = connect(node).buffer(interval=0.01)
+def test_retry_after_the_idempotency_window_is_dropped(script, connect, one_round, caplog):
+    """Once the key has expired, there is no way to tell whether the batch was counted."""
+    node = script(CUT, response(400, {"type": "/problems/key-too-old"}), COUNTED)
+    buffer = connect(node).buffer(interval=60)
     buffer.add("x")
     buffer.add("y")
-    assert buffer.flush(20)
-    assert "given up: amounts={'x': 1, 'y': 1}" in caplog.text
+    assert not buffer.close(20)
+    assert "rejected increments: amounts={'x': 1, 'y': 1}" in caplog.text
     assert len(node.requests) == 2
 
 
-def test_a_full_buffer_keeps_what_it_has(caplog):
+def test_full_buffer_drops_only_new_names(caplog):
     counters = FakeCounters()
     buffer = counters.buffer(interval=60, most=2)
     for name in ("a", "b", "c", "a"):
         buffer.add(name)
     assert buffer.pending == {"a": 2, "b": 1}
-    buffer.close()
-    assert "increments_lost=1" in caplog.text
+    assert not buffer.close()
+    assert buffer.dropped == 1
+    assert "buffer is full" in caplog.text
     assert dict(counters.counts()) == {"a": 2, "b": 1}
 
 
-def test_a_failing_client_loses_nothing(one_round, caplog):
+def test_sums_survive_a_temporary_rejection(one_round, caplog):
     counters = FakeCounters()
-    counters.error = Refused("the token is wrong")
+    counters.error = Refused("invalid token")
     buffer = counters.buffer(interval=0.01)
     buffer.add("a")
     assert not buffer.flush(0.1)
     buffer.add("a")
     assert buffer.pending == {"a": 2}
-    assert not buffer.close(0.1)  # as at the end of the process
-    assert "perhaps not counted: amounts={'a': 2}" in caplog.text
+    assert not buffer.close(0.1)
+    assert "unacknowledged increments: amounts={'a': 2}" in caplog.text
     counters.error = None
     assert buffer.close()
     assert counters.count("a") == 2
-    buffer.add("a")  # a closed buffer starts again
+    buffer.add("a")  # restarts the thread
     assert buffer.flush()
     assert counters.count("a") == 3
 
 
-def test_a_wrong_amount_fails_where_it_is_added():
+def test_invalid_amount_fails_in_the_caller():
     with pytest.raises(TypeError):
         FakeCounters().buffer().add("a", 1.5)
 
 
-def test_the_end_of_the_process_sends_the_rest(shared_node, connect):
+def test_buffer_is_flushed_at_exit(shared_node, connect):
     program = """
         buffer = counters.buffer(interval=60)
         for _ in range(1000):
@@ -137,7 +138,7 @@ def test_the_end_of_the_process_sends_the_rest(shared_node, connect):
 
 
 def test_no_module_is_imported_while_a_buffer_sends(shared_node):
-    """After a fork at that moment, the child could never import the module."""
+    """A fork during an import would leave the child with a locked module."""
     program = """
         buffer = counters.buffer()
         before = set(sys.modules)
@@ -148,30 +149,33 @@ def test_no_module_is_imported_while_a_buffer_sends(shared_node):
     run_program(program, shared_node)
 
 
-def test_a_fork_leaves_the_sums_to_the_parent(shared_node, connect):
-    """As with gunicorn --preload, where the buffer exists before the workers."""
-    program = """
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+def test_forked_child_starts_empty(shared_node, connect, fork):
+    """gunicorn forks through Python, whereas uWSGI bypasses Python's fork hooks."""
+    program = f"""
+        import ctypes, time
         buffer = counters.buffer(interval=60)
-        buffer.add("forked")
+        buffer.add("{fork}")
+        time.sleep(0.2)  # a raw fork is safe only while no thread is waiting for the GIL
         children = []
         for _ in range(3):
-            child = os.fork()
+            child = {fork}()
             if child == 0:
-                assert buffer.pending == {}
+                assert not buffer.pending
                 for _ in range(100):
-                    buffer.add("forked")
+                    buffer.add("{fork}")
                 sys.exit()
             children.append(child)
         for child in children:
             assert os.waitpid(child, 0)[1] == 0
     """
     run_program(program, shared_node)
-    assert connect(shared_node).count("forked") == 301
+    assert connect(shared_node).count(fork) == 301
 
 
 def test_adding_does_not_wait_for_the_nodes(script, connect):
-    may_answer = threading.Event()
-    node = script(may_answer, COUNTED)
+    release = threading.Event()
+    node = script(release, COUNTED)
     buffer = connect(node).buffer(interval=0.001)
     buffer.add("x")
     while not node.requests:
@@ -179,14 +183,76 @@ def test_adding_does_not_wait_for_the_nodes(script, connect):
     for _ in range(1000):
         buffer.add("x")
     assert buffer.pending == {"x": 1001}
-    may_answer.set()
+    release.set()
     assert buffer.close(20)
 
 
-def test_a_sum_of_zero_is_not_sent(caplog):
-    """The nodes would refuse it."""
-    buffer = FakeCounters().buffer(interval=60)
+def test_zero_sum_is_not_sent():
+    counters = FakeCounters()
+    buffer = counters.buffer(interval=60)
     buffer.add("x")
     buffer.add("x", -1)
     assert buffer.close()
-    assert list(buffer._counters.counts()) == []
+    assert list(counters.counts()) == []
+
+
+def test_url_paths_are_valid_names(shared_node, connect):
+    names = [f"site{path}@1mo" for path in ("/", "/news", "/news/", "//news")]
+    counters = connect(shared_node)
+    with counters.buffer() as buffer:
+        for name in names:
+            buffer.add(name)
+    assert [counters.count(name) for name in names] == [1, 1, 1, 1]
+
+
+def test_views_delayed_past_midnight_count_on_their_own_day(one_round):
+    now = 86_400 * 20_000 - 1
+    counters = FakeCounters(lambda: now)
+    counters.error = Unreachable()
+    with counters.buffer(interval=60) as buffer:
+        buffer.add("views@1d", 1)
+        assert not buffer.flush(0.01)
+        buffer.add("views@1d", 2)
+        now += 2
+        buffer.add("views@1d", 4)
+        now += 86_400
+        counters.error = None
+    assert [count for _, count in counters.windows("views@1d", last=3)] == [3, 4, 0]
+
+
+@pytest.mark.parametrize("days", [-400, -40, 40])
+@pytest.mark.parametrize("suffix", ["", "@1mo:3"])
+def test_wrong_local_clock_loses_nothing(shared_node, connect, monkeypatch, days, suffix):
+    wrong_time = time.time() + days * 86_400
+    monkeypatch.setattr(time, "time", lambda: wrong_time)
+    counters = connect(shared_node)
+    with counters.buffer() as buffer:
+        buffer.add(f"skewed{days}{suffix}")
+    assert counters.count(f"skewed{days}{suffix}") == 1
+
+
+def test_buffer_is_flushed_when_a_multiprocessing_child_exits(shared_node, connect):
+    program = """
+        import multiprocessing
+        buffer = counters.buffer(interval=60)
+        multiprocessing.get_context("fork").Process(target=buffer.add, args=["jobs"]).start()
+    """
+    run_program(program, shared_node)
+    assert connect(shared_node).count("jobs") == 1
+
+
+def test_add_from_the_last_exit_handler_is_sent(shared_node, connect):
+    prelude = "import atexit; atexit.register(lambda: buffer.add('last'))"
+    run_program("buffer = counters.buffer(interval=60)", shared_node, prelude)
+    assert connect(shared_node).count("last") == 1
+
+
+def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch):
+    def refuse(thread):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    counters = connect(shared_node)
+    with counters.buffer() as buffer:
+        buffer.add("threadless")
+    assert counters.count("threadless") == 1

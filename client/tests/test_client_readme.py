@@ -1,4 +1,4 @@
-"""The examples in the README run, and those for Python in the documents of the server."""
+"""Runs the client README's examples and the Python examples in the server's documentation."""
 
 import os
 import re
@@ -7,14 +7,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from counter_testing import run_node
+from counter_client.testing import run_node
 
 CLIENT = Path(__file__).parents[1]
 DOCUMENTS = sorted(CLIENT.parent.glob("docs/*.md"))
 
 
 def find_examples(path, language):
-    """Return all examples in a language as one program."""
+    """Concatenate a document's code blocks in one language."""
     text = path.read_text()
     examples = re.findall(rf"^```{language}\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
     return "".join(examples)
@@ -22,13 +22,13 @@ def find_examples(path, language):
 
 @pytest.fixture
 def cluster(tmp_path):
-    """The URL of a node with a file and a peer, so that acks and durable work."""
+    """The URL of a node with a data file and a peer, so that acks and durable work."""
     with run_node("--data", str(tmp_path / "counter.db")) as url:
         with run_node("--peers", url.removeprefix("http://")):
             yield url
 
 
-def test_the_examples_run(cluster, tmp_path):
+def test_documented_examples_run(cluster, tmp_path):
     documents = [CLIENT / "README.md", CLIENT.parent / "README.md", *DOCUMENTS]
     python_program = "".join(find_examples(path, "python") for path in documents)
     shell_program = find_examples(CLIENT / "README.md", "sh")

@@ -1,9 +1,9 @@
-"""The command `counter`."""
+"""The `counter` command."""
 
 import itertools
 import json
+import logging
 import os
-import pty
 import re
 import shlex
 import signal
@@ -16,29 +16,29 @@ from unittest.mock import Mock
 
 import pytest
 from counter_client import Counters, MayHaveCounted, Unreachable, __version__, main
-from scripted_node import COUNTED, CUT, HANG, ID, answer
+from scripted_node import COUNTED, CUT, HANG, ID, response
 
 CLIENT = Path(__file__).parents[1]
+COMMAND = [sys.executable, "-m", "counter_client"]
 
 
 @pytest.fixture
 def run(shared_node, monkeypatch, capsys):
-    """Return a function that runs the command, and returns (status, output, errors)."""
+    """A function that runs the command and returns (exit status, stdout, stderr)."""
     monkeypatch.setenv("COUNTER_SERVERS", shared_node)
+    monkeypatch.setenv("PYTHONPATH", str(CLIENT))
 
     def run(*arguments):
         capsys.readouterr()
-        try:
-            status = main([str(argument) for argument in arguments])
-        except SystemExit as error:  # from argparse
-            status = error.code
+        status = main([str(argument) for argument in arguments])
         output, errors = capsys.readouterr()
         return status, output, errors
 
-    return run
+    yield run
+    logging.getLogger("counter_client").setLevel(logging.NOTSET)
 
 
-def test_counters_are_counted_and_listed(run):
+def test_basic_commands(run):
     assert run("incr", "shop/orders") == (0, "1\n", "")
     assert run("incr", "shop/orders", -5, "--key", "k")[1] == "-4\n"
     assert run("incr", "shop/orders", -5, "--key", "k")[1] == "-4\n"
@@ -50,7 +50,7 @@ def test_counters_are_counted_and_listed(run):
     assert run("ls", "shop/")[1] == "shop/orders\t-4\nshop/visits@1d:400\t7\n"
     assert run("--json", "ls", "shop/o")[1] == '{"shop/orders": -4}\n'
     assert run("reset", "shop/orders", "--to", 3)[1] == "3\n"
-    assert run("export", "shop/")[1] == '{"name": "shop/orders", "count": 3}\n'
+    assert run("export", "shop/")[1] == "name,count\nshop/orders,3\n"
     start, count = (
         run("history", "shop/visits@1d:400", "--last", 2)[1].splitlines()[1].split("\t")
     )
@@ -63,26 +63,27 @@ def test_json_has_the_id(run):
     assert details["name"] == "json" and details["count"] == 1
 
 
-LOST = answer(504, {"type": "/problems/peers-lost", "detail": "b is lost"})
+LOST = response(504, {"type": "/problems/peers-lost", "detail": "b is lost"})
 
-# (exit status, answer of the node, arguments, a part of the error)
+# (exit status, the node's action, arguments, expected message)
 FAILURES = [
-    (1, answer(403, {"detail": "only reading"}), ["incr", "x"], "only reading"),
-    (2, None, ["incr"], "required: NAME"),
+    (1, response(403, {"detail": "read-only"}), ["incr", "x"], "read-only"),
+    (2, None, ["incr"], "Missing argument 'NAME'"),
+    (2, None, ["incr", "--durabel"], "No such option"),
     (2, None, ["incr", "x", "--token-file", "/none"], "No such file"),
-    (2, None, ["get", "x", "--servers", "ftp://x"], "not the URL of a node"),
-    (2, None, ["get", ""], "the name of a counter is empty"),
-    (2, None, ["history", "x/y"], "history needs a counter with windows, such as NAME@1d"),
+    (2, None, ["get", "x", "--servers", "ftp://x"], "invalid server URL"),
+    (2, None, ["get", ""], "the counter name is empty"),
+    (2, None, ["history", "x/y"], "history needs a windowed counter, such as NAME@1d"),
     (
         4,
-        answer(202, {"id": ID, "count": 5, "acks": 1}),
+        response(202, {"id": ID, "count": 5, "acks": 1}),
         ["incr", "x", "--acks", "3"],
         "counted",
     ),
     (1, LOST, ["get", "x", "--fresh"], "counter: b is lost"),
-    (69, answer(503), ["incr", "x"], "no node has accepted"),
+    (69, response(503), ["incr", "x"], "no node accepted"),
     (69, None, ["get", "x", "--servers", "127.0.0.1:1"], "--servers or COUNTER_SERVERS"),
-    (75, CUT, ["incr", "x y"], "to complete it, run: counter incr 'x y'"),
+    (75, CUT, ["incr", "x y"], "to retry safely, run: counter incr 'x y'"),
 ]
 
 
@@ -98,59 +99,67 @@ def test_exit_statuses(
 
 
 @pytest.mark.parametrize("options", [[], ["--key", ""]])  # "" is an unset variable
-def test_the_printed_command_completes_it(run, script, one_round, options):
-    """It has the key of the first try."""
+def test_suggested_retry_reuses_the_key(run, script, one_round, options):
     node = script(CUT, COUNTED)
     _, _, errors = run("incr", "x", "--servers", node, *options)
     _, *arguments = shlex.split(errors.rpartition("run: ")[2])
     assert run(*arguments) == (0, "7\n", "")
-    keys = [headers["Idempotency-Key"] for _, headers, _ in node.requests]
-    assert keys == [keys[0]] * 2
+    assert node.keys == [node.keys[0]] * 2
 
 
-def test_status_says_what_is_wrong(run, script, monkeypatch):
+def test_status_reports_problems(run, script, monkeypatch):
     status, output, _ = run("status")
     assert status == 0
-    assert re.fullmatch(r"http://\S+\tready\t\S+\tpeers up to date: 0\tno data file\n", output)
+    assert re.fullmatch(
+        r"http://\S+\tready\t\S+\t0 of 0 peers in sync\tno data file\n", output
+    )
 
-    own = {"id": "a", "version": "1", "data": {"ok": False, "lag_s": 7.1, "error": "full"}}
+    own = {
+        "id": "a",
+        "address": "",
+        "version": "1",
+        "data": {"ok": False, "lag_s": 7.1, "error": "full"},
+    }
     peers = [{"id": "b", "address": "10.0.0.2:8080", "state": "lost", "unconfirmed": None}]
-    view = answer(200, {"self": own, "peers": peers})
+    view = response(200, {"self": own, "peers": peers})
     metrics = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\n"
     metrics += b"Connection: close\r\n\r\n"
     metrics += b"counter_counters 90\ncounter_counters_limit 100\n"
-    not_ready = answer(503, {"detail": "it waits for 10.0.0.2:8080"})
+    not_ready = response(503, {"detail": "waiting for 10.0.0.2:8080"})
     node = script(view, view, not_ready, metrics)
     monkeypatch.setenv("COUNTER_SERVERS", str(node))
     status, output, _ = run("status", "-q")
     assert status == 3
     assert output == (
-        f"{node}\tnot ready\t1\tpeers 0 increments behind\tfile 7 s behind\n"
-        f"! {node} has lost 10.0.0.2:8080\n"
-        f"! {node}: it waits for 10.0.0.2:8080\n"
-        f"! {node} cannot write its file: full\n"
-        f"! {node} has 90 of at most 100 counters\n"
+        f"{node}\tnot ready\t1\t0 of 1 peers in sync\tfile 7 s behind\n"
+        f"! {node} cannot reach 10.0.0.2:8080\n"
+        f"! {node}: waiting for 10.0.0.2:8080\n"
+        f"! {node} cannot write its data file: full\n"
+        f"! {node} is using 90 of 100 counters\n"
     )
 
 
 def test_status_waits_for_a_node(run, script, monkeypatch, one_round):
-    view = answer(200, {"self": {"id": "a", "version": "1", "data": None}, "peers": []})
-    node = script(answer(503), view, view, answer(200, {"status": "ready"}), view)
+    view = response(
+        200, {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": []}
+    )
+    node = script(response(503), view, view, response(200, {"status": "ready"}), view)
     monkeypatch.setenv("COUNTER_SERVERS", str(node))
     assert run("status", "--wait", 60)[0] == 0
 
 
 @pytest.mark.parametrize("wait_s", range(1, 4))
-def test_status_gives_up_at_any_moment(run, monkeypatch, wait_s):
-    """The time may be over at each look at the clock, which shows a second more each time."""
+def test_status_wait_times_out(run, monkeypatch, wait_s):
+    """The clock advances on every reading, so the deadline can pass between any two."""
     clock = SimpleNamespace(monotonic=itertools.count().__next__, sleep=lambda _: None)
-    monkeypatch.setattr("counter_client.time", clock)
-    monkeypatch.setattr("counter_client.inspect_nodes", Mock(side_effect=Unreachable))
+    monkeypatch.setattr("counter_client.cli.status.time", clock)
+    monkeypatch.setattr(
+        "counter_client.cli.status.inspect_cluster", Mock(side_effect=Unreachable)
+    )
     assert run("status", "--wait", wait_s)[0] == 69
 
 
-def test_a_file_is_imported_once(run, tmp_path):
-    """The nodes know that without any key, which they would forget."""
+def test_import_is_idempotent(run, tmp_path):
     lines = [f"import/{number},{number}" for number in range(1, 1501)]
     file = tmp_path / "counts.csv"
     file.write_text("\n".join(["name,count", *lines]))
@@ -165,19 +174,20 @@ def test_a_file_is_imported_once(run, tmp_path):
     )
 
 
-def test_an_import_goes_on_where_it_stopped(run, tmp_path, monkeypatch):
-    """A request counts names and says so, or does neither, even if the names are long."""
-    monkeypatch.setattr("counter_client.BODY_MAX", 100)  # five names and the marker
+def test_interrupted_import_resumes(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "counter_client.names.MAX_BODY_BYTES", 100
+    )  # five names and the marker
     file = tmp_path / "counts.csv"
     file.write_text("\n".join(f"part/{number},1" for number in range(10)))
     write = Counters._write
     requests = []
 
-    def fail_once(self, request, deadline_s):
+    def fail_once(self, request, *arguments):
         requests.append(request)
         if len(requests) == 2:
-            raise MayHaveCounted("no answer")
-        return write(self, request, deadline_s)
+            raise MayHaveCounted("no response")
+        return write(self, request, *arguments)
 
     monkeypatch.setattr(Counters, "_write", fail_once)
     status, _, errors = run("import", file)
@@ -187,30 +197,27 @@ def test_an_import_goes_on_where_it_stopped(run, tmp_path, monkeypatch):
     assert len(requests) == 3
 
 
-def test_all_wrong_lines_are_reported_at_once(run, tmp_path):
+def test_import_reports_every_invalid_line(run, tmp_path):
     file = tmp_path / "counts.csv"
-    file.write_text(
-        'ok,1\na,x\n{"name": "b"}\n{"name": "c", "count": 1.5}\nok,2\na/../b,3\nd\n'
-        '{"name": 5, "count": 1}\n'
-    )
+    file.write_text("ok,1\na,x\nb,\nc,1.5\nok,2\na/../b,3\nd\n,1\n")
     status, output, errors = run("import", file)
     assert (status, output) == (1, "")
     numbers = re.findall(r"^line (\d)", errors, re.MULTILINE)
     assert numbers == ["2", "3", "4", "5", "7", "8"]
-    assert "line 7, d: write NAME,COUNT\n" in errors
+    assert "line 7, d: expected NAME,COUNT\n" in errors
     assert "a/../b: a counter name" in errors
     assert run("get", "ok")[1] == "0\n"
 
 
-def test_a_command_runs_when_a_count_is_reached(run):
+def test_watch_runs_a_command_at_the_threshold(run):
     run("incr", "goal", 5)
     status, _, _ = run("watch", "goal", "--until", 5, "--", "sh", "-c", "exit 7")
     assert status == 7
 
 
-def test_requests_are_printed_for_curl(run, monkeypatch):
+def test_debug_logs_a_working_curl_command(run, monkeypatch):
     monkeypatch.setenv("COUNTER_TOKEN", "secret")
-    command = [sys.executable, "-m", "counter_client", "incr", "über", "--debug"]
+    command = [*COMMAND, "incr", "über", "--debug"]
     done = subprocess.run(command, cwd=CLIENT, capture_output=True, text=True)
     assert done.stdout == "1\n"
     curl = done.stderr.removeprefix("counter: ")
@@ -220,96 +227,72 @@ def test_requests_are_printed_for_curl(run, monkeypatch):
     )
 
 
-def test_words_are_completed(run):
-    run("incr", "complete-me")
-    assert run("completion", "bash", "counter hi")[1] == "history\n"
-    assert run("completion", "bash", "counter get complete-")[1] == "complete-me\n"
-    assert "--acks\n" in run("completion", "bash", "counter incr --a")[1]
-
-
-def test_bash_completes_names_with_colons(shared_node, connect, tmp_path):
-    """Bash divides words at colons and hands over the last part."""
-    connect(shared_node).increment("a:b:c@1d")
-    (tmp_path / "counter").write_text(
-        f'#!/bin/sh\nexec {sys.executable} {CLIENT}/counter_client.py "$@"'
-    )
-    (tmp_path / "counter").chmod(0o755)
-    script = """
-        source <(counter completion bash)
-        COMP_LINE='counter get a:b:' COMP_POINT=16
-        _counter counter '' ':'
-        echo "${COMPREPLY[@]}"
-    """
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "COUNTER_SERVERS": shared_node}
-    done = subprocess.run(
-        ["bash", "-c", script], capture_output=True, text=True, env=environment
-    )
-    assert (done.stdout, done.stderr) == ("c@1d\n", "")
-
-
-def test_the_end_of_a_pipe_is_no_error(shared_node):
-    """As in `counter watch NAME | head -1`."""
-    command = f"{sys.executable} {CLIENT}/counter_client.py ls --servers {shared_node} | true"
-    done = subprocess.run(command, shell=True, capture_output=True, text=True)
-    assert (done.returncode, done.stderr) == (0, "")
-
-
-def read_progress(arguments):
-    """Run a command on a terminal of 80 columns, and return its first line of progress."""
-    process, terminal = pty.fork()
-    if process == 0:
-        os.environ["COLUMNS"] = "80"
-        os.execv(sys.executable, [sys.executable, f"{CLIENT}/counter_client.py", *arguments])
-    output = b""
-    while output.count(b"\r\x1b[K") < 2:
-        output += os.read(terminal, 10_000)
-    os.kill(process, signal.SIGKILL)
-    os.waitpid(process, 0)
-    os.close(terminal)
-    return output.decode().split("\r\x1b[K")[1]
-
-
 @pytest.fixture
 def waiting(script):
-    """Return arguments for a command that waits until its time is over."""
-    peer = {"id": "b", "address": "b" * 99, "state": "lost", "unconfirmed": None}
-    view = {"self": {"id": "a", "version": "1", "data": None}, "peers": [peer]}
-    return ["status", "--wait", "1.2", "--servers", str(script(answer(200, view)))]
+    """Arguments for a `status --wait` that never sees a healthy cluster."""
+    peer = {"id": "b", "address": "b", "state": "lost", "unconfirmed": None}
+    view = {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": [peer]}
+    return ["status", "--wait", "0.3", "--servers", str(script(response(200, view)))]
 
 
-def test_a_line_of_progress_fits_on_the_terminal(waiting):
-    line = read_progress([*waiting, "--wait", "60"])
-    assert line.startswith("waiting: ")
-    assert len(line) == 79
-
-
-def test_a_pipe_gets_no_progress(run, waiting):
+def test_no_progress_without_a_terminal(run, waiting):
     status, _, errors = run(*waiting)
     assert (status, errors) == (3, "")
 
 
-def test_the_version_is_known(run):
+def test_version(run):
     assert run("--version") == (0, f"counter {__version__}\n", "")
 
 
-def test_ctrl_c_may_come_after_the_request_was_counted(script):
+def test_progress_on_a_terminal(run, waiting, monkeypatch):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert run(*waiting)[2].startswith("waiting: ")
+
+
+@pytest.mark.parametrize(
+    "words, expected",
+    [
+        ("hi", "history"),
+        ("incr --a", "--acks"),
+        ("get tab", "tab:b:c"),
+        ("get tab : b :", "c"),
+    ],
+)
+def test_bash_completion(run, tmp_path, words, expected):
+    """Bash splits words at colons and replaces only the last piece."""
+    run("incr", "tab:b:c")
+    (tmp_path / "counter").write_text(f'#!/bin/sh\nexec {shlex.join(COMMAND)} "$@"')
+    (tmp_path / "counter").chmod(0o755)
+    script = f"""
+        PATH={tmp_path}:$PATH
+        source <(counter completion bash)
+        COMP_WORDS=(counter {words}) COMP_CWORD={len(words.split())}
+        _counter_completion counter
+        echo "${{COMPREPLY[@]}}"
+    """
+    assert subprocess.check_output(["bash", "-c", script], text=True) == f"{expected}\n"
+
+
+def test_closed_pipe_is_not_an_error(run):
+    script = f"set -o pipefail; {shlex.join(COMMAND)} get x | true"
+    done = subprocess.run(["bash", "-c", script], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_text_is_utf8_in_an_ascii_locale(run):
+    environment = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    rows = 'name,count\n"日本,語",3\n'.encode()
+    subprocess.check_output([*COMMAND, "import"], input=rows, env=environment)
+    assert subprocess.check_output([*COMMAND, "export", "日本"], env=environment) == rows
+
+
+def test_interrupt_suggests_a_safe_retry_without_the_token(run, script):
     node = script(HANG)
-    command = [
-        sys.executable,
-        f"{CLIENT}/counter_client.py",
-        "incr",
-        "x",
-        "--servers",
-        str(node),
-    ]
+    command = [*COMMAND, "incr", "x", "--servers", str(node).replace("//", "//:secret@")]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         while not node.requests:
             time.sleep(0.01)
-        process.send_signal(2)
+        process.send_signal(signal.SIGINT)
         errors = process.stderr.read()
     assert process.returncode == 130
-    key = node.requests[0][1]["Idempotency-Key"]
-    assert errors == (
-        "counter: perhaps counted; to complete it, run: "
-        f"counter incr x --servers {node} --key {key}\n"
-    )
+    assert errors.endswith(f"run: counter incr x --servers {node} --key {node.keys[0]}\n")

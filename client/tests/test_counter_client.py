@@ -1,4 +1,4 @@
-"""The client against nodes that fail in every way, and against a real one."""
+"""The `Counters` API, against a real node and the fake."""
 
 import os
 import pickle
@@ -7,226 +7,46 @@ import subprocess
 import sys
 import threading
 import time
-from datetime import datetime, timezone
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 from counter_client import (
-    BACKOFF_S,
     Count,
     CounterError,
     Counters,
     MayHaveCounted,
-    NotSafeYet,
+    OutOfBounds,
     Refused,
     Unreachable,
-    _Request,
+    escape_name,
     new_key,
 )
-from counter_testing import FakeCounters, run_node
-from scripted_node import COUNTED, CUT, DRIBBLE, HANG, ID, PATIENT, answer
+from counter_client.router import INITIAL_BACKOFF_S
+from counter_client.testing import FakeCounters, run_node
+from scripted_node import (
+    COUNTED,
+    CUT,
+    GENEROUS_TIMEOUTS,
+    HANG,
+    ID,
+    response,
+)
+
+from counter.crdt.windows import is_plain_name
+from tests.helpers import wait_until
 
 README = Path(__file__).parents[1] / "README.md"
 
 
-def html(status):
-    return answer(status, content_type="text/html")
-
-
-# What the table of the README says about each answer: {row: ([answers], error, is repeated)}.
-FAILURES = {
-    "`202`": ([answer(202, {"id": ID, "count": 7, "acks": 1})], NotSafeYet, True),
-    "`4xx`, `507`": (
-        [answer(status) for status in (400, 401, 403, 404, 409, 413, 421, 422, 429, 507)],
-        Refused,
-        False,
-    ),
-    "`504` because nodes are lost": (
-        [answer(504, {"type": "/problems/peers-lost"})],
-        Refused,
-        False,
-    ),
-    "`408`, `503`": ([answer(408), answer(503)], Unreachable, True),
-    "`503` with a `Retry-After` beyond the deadline": (
-        [answer(503, Retry_After=60)],
-        Unreachable,
-        True,
-    ),
-    "`500`, `502`, `504`, another `5xx`": (
-        [answer(500), answer(502), answer(504), answer(505)],
-        MayHaveCounted,
-        True,
-    ),
-    "the web page of a proxy": ([html(502), html(503), html(200)], MayHaveCounted, True),
-    "no connection": ([None], Unreachable, True),
-    "no complete answer within `timeout`": ([HANG, DRIBBLE], MayHaveCounted, True),
-    "a connection that is cut": (
-        [CUT, COUNTED[:60], b"\x00\x01\r\n\r\n"],
-        MayHaveCounted,
-        True,
-    ),
-}
-CASES = [
-    pytest.param(action, error, is_repeated, id=f"{row}-{number}")
-    for row, (actions, error, is_repeated) in FAILURES.items()
-    for number, action in enumerate(actions)
-]
-
-
-@pytest.fixture
-def start_failing(script):
-    """Return a function that starts a node which always fails in the same way."""
-
-    def start_failing(action):
-        if action is None:
-            return "http://127.0.0.1:1"
-        if isinstance(action, bytes) and not action.endswith(b"}"):
-            return script(action.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
-        return script(action)
-
-    return start_failing
-
-
-def choose_timeout(action):
-    """Return how long the client waits for an answer: not long if there will be none."""
-    if action in (HANG, DRIBBLE):
-        return 1.0
-    return 20.0
-
-
-@pytest.mark.parametrize("action, error, is_repeated", CASES)
-def test_a_failure_raises_what_matters(
-    start_failing, connect, one_round, action, error, is_repeated
-):
-    counters = connect(start_failing(action), timeout=choose_timeout(action))
-    with pytest.raises(error) as caught:
-        counters.increment("x", key="order-1")
-    assert type(caught.value) is error
-    assert caught.value.key == "order-1"
-    assert caught.value.tries
-
-
-@pytest.mark.parametrize("action, error, is_repeated", CASES)
-def test_another_node_helps_at_once(
-    start_failing, script, connect, action, error, is_repeated
-):
-    """It gets the same bytes and the same key."""
-    failing = start_failing(action)
-    working = script(COUNTED)
-    counters = connect(failing, working, timeout=choose_timeout(action))
-    counters._nodes.sort(key=lambda node: node.url != str(failing))
-    if not is_repeated:
-        with pytest.raises(error):
-            counters.increment("x")
-        assert working.requests == []
-        return
-    assert counters.increment("x") == 7
-    if action is not None:
-        line, headers, body = working.requests[0]
-        first_line, first_headers, first_body = failing.requests[0]
-        assert (line, body) == (first_line, first_body)
-        assert headers["Idempotency-Key"] == first_headers["Idempotency-Key"]
-
-
-def test_the_table_in_the_readme_has_these_failures():
-    text = README.read_text()
-    rows = dict(re.findall(r"^\| (.+?) \| .*?`(\w+)` \|$", text, re.MULTILINE))
-    assert {row: rows.get(row) for row in FAILURES} == {
-        row: error.__name__ for row, (_, error, _) in FAILURES.items()
-    }
-
-
-def test_a_node_that_failed_is_asked_last(script, connect):
-    failing = script(answer(500), COUNTED)
-    working = script(COUNTED)
-    counters = connect(failing, working)
-    counters._nodes.sort(key=lambda node: node.url != str(failing))
-    for _ in range(3):
-        counters.increment("x")
-    assert len(failing.requests) == 1
-    assert len(working.requests) == 3
-
-
-def test_reading_without_any_node_can_end_early(start_failing, connect):
-    counters = connect(start_failing(None), deadline=1e6)
-    counters._unconnected_deadline_s = 0.1  # as the command does
-    with pytest.raises(Unreachable):
-        counters.count()
-
-
-def test_retry_after_is_obeyed_within_the_deadline(script, connect):
-    node = script(answer(503, Retry_After=1), COUNTED)
-    started_at = time.monotonic()
-    assert connect(node).increment("x") == 7
-    assert time.monotonic() - started_at >= 1
-    assert len(node.requests) == 2
-
-
-def test_a_node_that_waits_for_others_does_not_fail(script, connect, caplog):
-    """The last try before the deadline leaves it no time for the wait."""
-    [node] = connect(script(HANG))._nodes
-    node.ask(_Request("GET", "/count/x", {"timeout": 10}), timeout_s=0.1)
-    assert caplog.records == []
-
-
-def test_a_connection_that_the_server_closed_is_replaced(script, connect, caplog):
-    node = script(COUNTED + b"")
-    counters = connect(node)
-    counters.increment("x")
-    [idle] = counters._nodes[0]._idle
-    idle.interrupt()
-    assert counters.increment("x") == 7
-    assert caplog.records == []
-
-
-def test_a_write_without_a_key_is_not_repeated_after_it_counted(script, connect):
-    node = script(answer(202, {"id": ID, "count": 7, "acks": 1}), COUNTED)
-    with pytest.raises(NotSafeYet):
-        connect(node).increment("x", key="", acks=2)
-
-
-def test_a_refusal_after_a_lost_answer_may_have_counted(script, connect):
-    """The node that refuses does not know whether the other one has counted."""
-    lost = script(CUT)
-    counters = connect(lost, script(answer(507)))
-    counters._nodes.sort(key=lambda node: node.url != str(lost))
-    with pytest.raises(MayHaveCounted):
-        counters.increment("x")
-
-
-def test_an_error_tells_all_of_it(script, connect):
-    problem = {"type": "/problems/key-reused", "detail": "another counter"}
-    counters = connect(script(answer(422, problem)))
-    with pytest.raises(Refused, match="another counter") as caught:
-        counters.increment("x")
-    error = pickle.loads(pickle.dumps(caught.value))  # as task queues do
-    assert (error.status, error.type, error.detail) == (
-        422,
-        "/problems/key-reused",
-        "another counter",
-    )
-
-
-def test_a_chunked_answer_is_read(script, connect):
-    """Proxies change the framing of answers."""
-    body = COUNTED.partition(b"\r\n\r\n")[2]
-    head = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked"
-    chunks = b"5;a=b\r\n%s\r\n%x\r\n%s\r\n0\r\nTrailer: x\r\n\r\n" % (
-        body[:5],
-        len(body) - 5,
-        body[5:],
-    )
-    counters = connect(script(head + b"\r\n\r\n" + chunks))
-    assert [counters.increment("x"), counters.increment("x")] == [7, 7]
-
-
-def test_a_client_may_wait_longer_than_a_node(shared_node, connect):
+def test_timeout_may_exceed_the_servers_maximum_wait(shared_node, connect):
     counters = connect(shared_node, timeout=150, deadline=150)
     assert counters.increment("patient") == 1
     assert counters.count("patient") == 1
 
 
-def test_a_key_is_a_uuid7():
+def test_new_key_is_a_uuid7():
     before_ms = time.time_ns() // 1_000_000
     keys = [new_key() for _ in range(1000)]
     after_ms = time.time_ns() // 1_000_000
@@ -238,8 +58,8 @@ def test_a_key_is_a_uuid7():
         assert before_ms <= int(key.replace("-", "")[:12], 16) <= after_ms
 
 
-def use(counters, name):
-    """Use all that a client can do, and return the results."""
+def exercise(counters, name):
+    """Exercise the whole API and return the results."""
     results = [
         counters.increment(name),
         counters.increment(name, 5, key=f"{name}-a"),
@@ -270,35 +90,34 @@ def use(counters, name):
     return results
 
 
-def test_a_real_node_and_a_fake_do_the_same(shared_node, connect):
-    results = use(connect(shared_node), "fakes")
-    assert use(FakeCounters(), "fakes") == results
+def test_fake_behaves_like_a_real_node(shared_node, connect):
+    results = exercise(connect(shared_node), "fakes")
+    assert exercise(FakeCounters(), "fakes") == results
     today = datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0)
     assert results[8][2] == (today, 3)
     assert results[-8:] == [1, 2, True, 2**53 - 1, 2**54 - 2, 7, -1, []]
 
 
-def test_a_large_batch_goes_in_parts(shared_node, connect):
-    """Its key makes it complete, however often it is repeated."""
+def test_large_batch_is_split_and_can_be_replayed(shared_node, connect):
     counters = connect(shared_node)
     amounts = {f"{number:04}-{'long' * 20}": number + 1 for number in range(2500)}
     assert counters.increment_many(amounts, key="large") == amounts
     assert counters.increment_many(amounts, key="large") == amounts
 
 
-def test_a_batch_that_fails_halfway_may_have_counted(script, connect):
-    node = script(COUNTED, answer(400))
+def test_partially_applied_batch_is_ambiguous(script, connect):
+    node = script(COUNTED, response(400))
     with pytest.raises(MayHaveCounted) as caught:
         connect(node).increment_many({str(number): 1 for number in range(1001)}, key="k")
     assert caught.value.key == "k"
-    assert [headers["Idempotency-Key"] for _, headers, _ in node.requests] == ["k", "k.1"]
+    assert node.keys == ["k", "k.1"]
 
 
-def test_a_read_waits_for_all_own_writes(script, connect):
+def test_read_waits_for_the_latest_write_at_each_replica(script, connect):
     other = ID.replace("3f0c", "4f0c")
     late = ID.replace("0001", "0002")
-    answers = [answer(200, {"id": id, "count": 1}) for id in (ID, other, late)]
-    node = script(*answers, answer(200, {"count": 3}))
+    responses = [response(200, {"id": id, "count": 1}) for id in (ID, other, late)]
+    node = script(*responses, response(200, {"count": 3}))
     counters = connect(node)
     for _ in range(3):
         counters.increment("x")
@@ -306,43 +125,15 @@ def test_a_read_waits_for_all_own_writes(script, connect):
     assert f"after={other}%2C{late}%2Cfrom-another-process&" in node.requests[-1][0]
 
 
-def test_a_lost_write_fails_one_read_only(script, connect, one_round):
-    counters = connect(script(COUNTED, answer(504), COUNTED))
+def test_lost_write_fails_only_one_read(script, connect, one_round):
+    counters = connect(script(COUNTED, response(504), COUNTED))
     counters.increment("x")
     with pytest.raises(Unreachable):
         counters.count("x")
     assert counters.count("x") == 7
 
 
-def test_a_failed_read_remembers_later_writes(connect, monkeypatch):
-    """Another thread may write while a read waits for an earlier write."""
-    counters = connect("http://127.0.0.1:1")
-    later = ID.replace("3f0c", "4f0c")
-
-    def write_and_fail(request, deadline_s):
-        counters._remember(later)
-        raise Unreachable
-
-    monkeypatch.setattr(counters, "_ask", write_and_fail)
-    counters._remember(ID)
-    with pytest.raises(Unreachable):
-        counters.count("x")
-    assert list(counters._own_writes.values()) == [later]
-
-
-def test_other_nodes_are_found(script, connect):
-    other = script(COUNTED)
-    peers = [
-        {"address": str(other).removeprefix("http://"), "state": "active"},
-        {"address": "127.0.0.1:1", "state": "lost"},
-    ]
-    node = script(COUNTED, answer(200, {"peers": peers}), CUT)
-    counters = connect(node, discover=True)
-    assert counters.increment("x").node == str(node)
-    assert counters.increment("x").node == str(other)
-
-
-def test_a_fork_does_not_share_connections(shared_node, connect):
+def test_forks_share_no_connections_or_sessions(shared_node, connect):
     counters = connect(shared_node)
     counters.increment("forks")
     children = []
@@ -372,31 +163,28 @@ def test_threads_share_a_client(shared_node, connect):
     for thread in threads:
         thread.join()
     assert counters.count("threads") == 400
-    assert len(counters._nodes[0]._idle) <= 8
 
 
-def test_watching_goes_on_at_another_node(script, connect, monkeypatch):
+def test_watch_fails_over(script, connect, monkeypatch):
     head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n"
-    first = script(head + b'data: {"count": 1}\n\n:\n\ndata: {"co', answer(503))
+    first = script(head + b'data: {"count": 1}\n\n:\n\ndata: {"co', response(503))
     second = script(head + b'data: {"count": 1}\n\ndata: {"count": 2}\n\n', HANG)
     counters = connect(first, second)
-    counters._nodes.sort(key=lambda node: node.url != str(first))
-    pauses = []  # a node that stops would get a thousand requests a second without them
-    monkeypatch.setattr(counters._closing, "wait", pauses.append)
+    pauses = []  # without them, the client would hammer a node that is shutting down
+    monkeypatch.setattr(counters._streams.get().closed, "wait", pauses.append)
     watched = counters.watch("x")
     assert [next(watched), next(watched)] == [1, 2]
-    assert pauses == [BACKOFF_S]
+    assert pauses == [INITIAL_BACKOFF_S]
     watched.close()
 
 
 @pytest.mark.parametrize("servers", ["", "ftp://a", "http://", []])
-def test_wrong_servers_are_refused(servers):
+def test_invalid_servers_are_rejected(servers):
     with pytest.raises(ValueError):
         Counters(servers)
 
 
-def test_certificates_are_read_at_once():
-    """After a fork while a thread reads them, the child would wait for ever."""
+def test_missing_certificate_is_reported_by_the_constructor():
     with pytest.raises(FileNotFoundError):
         Counters("https://localhost", ca_file="/none")
 
@@ -411,7 +199,7 @@ def test_settings_come_from_the_environment(monkeypatch, script, tmp_path):
     assert node.requests[0][1]["Authorization"] == "Bearer secret"
 
 
-def test_certificates_and_tokens_are_shown(tmp_path, one_round):
+def test_mutual_tls_with_a_token(tmp_path, one_round):
     certificate = [tmp_path / "crt", tmp_path / "key"]
     command = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec"]
     command += ["-pkeyopt", "ec_paramgen_curve:P-256", "-subj", "/CN=node"]
@@ -424,18 +212,18 @@ def test_certificates_and_tokens_are_shown(tmp_path, one_round):
     options += ["--tls-ca", certificate[0], "--tls-client-auth", "required"]
     with run_node(*map(str, options), "--token-file", str(tmp_path / "tokens")) as url:
         url = url.replace("http://", "https://")
-        access = {"ca_file": str(certificate[0]), "token": "secret", **PATIENT}
+        access = {"ca_file": str(certificate[0]), "token": "secret", **GENEROUS_TIMEOUTS}
         with Counters(url, cert=tuple(map(str, certificate)), **access) as counters:
             assert [counters.increment("x") for _ in range(3)] == [1, 2, 3]
         with Counters(url, **access) as counters:
             with pytest.raises(CounterError):
                 counters.increment("x")
-        with Counters(url, **PATIENT) as counters:
+        with Counters(url, **GENEROUS_TIMEOUTS) as counters:
             with pytest.raises(Unreachable, match="certificate verify failed"):
                 counters.increment("x")
 
 
-def test_a_count_is_an_int_with_details(shared_node, connect):
+def test_count_is_an_int_with_details(shared_node, connect):
     count = connect(shared_node).increment("details")
     assert isinstance(count, Count) and count + 1 == 2
     assert (count.acks, count.durable, count.replayed, count.node) == (
@@ -447,6 +235,80 @@ def test_a_count_is_an_int_with_details(shared_node, connect):
     assert pickle.loads(pickle.dumps(count)).id == count.id
 
 
-def test_fakes_do_not_need_pytest():
+def test_fake_does_not_need_pytest():
     program = "import sys; sys.modules['pytest'] = None; import counter_testing"
     subprocess.run([sys.executable, "-c", program], check=True, cwd=README.parent)
+
+
+@pytest.fixture(params=["real", "fake"])
+def counters(request, shared_node, connect):
+    return connect(shared_node) if request.param == "real" else FakeCounters()
+
+
+def test_bounds(counters):
+    assert counters.increment("quota@1mo", 5, max=5) == 5
+    assert counters.increment("quota@1mo", 0, max=5) == 5
+    with pytest.raises(OutOfBounds) as caught:
+        counters.increment("quota@1mo", -6, min=0)
+    assert caught.value.count == 5
+    assert 0 < caught.value.retry_after <= 31 * 86_400
+
+
+@pytest.mark.parametrize("name", ["late@1d", "late@1w", "late@1mo"])
+def test_late_event_counts_in_its_own_window(counters, name):
+    [(start, _)] = counters.windows(name, last=1)
+    counters.increment(name, 2, at=start - timedelta(microseconds=1))
+    counters.increment_many({name: 3}, at=start.timestamp())
+    assert [count for _, count in counters.windows(name, last=2)] == [2, 3]
+    assert FakeCounters().windows(name, last=1) == [(start, 0)]
+
+
+def test_naive_datetime_is_rejected():
+    with pytest.raises(ValueError, match="time zone"):
+        FakeCounters().increment("x@1d", at=datetime.now())
+
+
+def test_escaped_names_are_valid_and_distinct():
+    texts = ["/@a", "/%40a", "..", "a/./b", "a\n", "\udcff", "ü" * 200, "ü" * 201, "/." * 200]
+    names = set(map(escape_name, texts))
+    assert len(names) == len(texts)
+    assert all(map(is_plain_name, names))
+    assert escape_name("views//über uns/") == "views//über uns/"
+
+
+def test_failed_read_keeps_tracking_concurrent_writes(script, connect, one_round):
+    later = ID.replace("3f0c", "4f0c")
+    node = script(COUNTED, HANG, response(200, {"id": later}))
+    counters = connect(node)
+    counters.increment()
+    with ThreadPoolExecutor() as pool:
+        read = pool.submit(counters.count)
+        wait_until(lambda: len(node.requests) == 2)
+        counters.increment()
+        node.disconnect()
+        assert isinstance(read.exception(), Unreachable)
+    counters.count()
+    assert f"?after={later}&" in node.requests[-1][0]
+
+
+def test_close_interrupts_a_watch_in_another_thread(shared_node, connect):
+    counters = connect(shared_node)
+    watched = counters.watch("idle")
+    assert next(watched) == 0
+    with ThreadPoolExecutor() as pool:
+        rest = pool.submit(list, watched)
+        wait_until(lambda: watched.gi_running)
+        counters.close()
+        assert rest.result(10) == []
+
+
+@pytest.mark.parametrize("credentials", [":s3/cret", "user:s3%2Fcret", "s3/cret"])
+def test_token_in_a_url_is_sent_but_never_shown(
+    script, connect, one_round, caplog, credentials
+):
+    caplog.set_level("DEBUG")
+    node = script(CUT)
+    with pytest.raises(MayHaveCounted) as caught:
+        connect(str(node).replace("//", f"//{credentials}@")).increment()
+    assert node.requests[0][1]["Authorization"] == "Bearer s3/cret"
+    assert "cret" not in f"{caught.value!r} {caught.value.tries} {caplog.text}"

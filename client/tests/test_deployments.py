@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from counter_client import Counters
-from counter_testing import run_node
+from counter_client.testing import run_node
 
 CLIENT = Path(__file__).parents[1]
 VIEWS = 10_000
@@ -146,7 +146,7 @@ def test_a_killed_worker_loses_one_interval(start_gunicorn, capsys):
 
 LIMITED_PROGRAM = """
 import os
-import counter_limits
+import counter_client.limits
 from flask import Flask
 from flask_limiter import Limiter
 

@@ -1,0 +1,57 @@
+"""A client for counter-server with failover and exactly-once increments.
+
+    from counter_client import Counters
+
+    counters = Counters("http://box1:8080,http://box2:8080,http://box3:8080")
+    counters.increment("orders")
+    counters.count("orders")
+
+A node that fails to respond may or may not have applied the request. Every write therefore
+carries an idempotency key, which makes it safe to retry at any other node.
+
+A call passes through client.py (the API), router.py (failover and discovery), node.py (one
+attempt) and connection.py (deadlines).
+"""
+
+from .buffer import Buffer
+from .client import Counters
+from .names import escape_name
+from .node import read_token
+from .results import (
+    Cluster,
+    Count,
+    CounterError,
+    MayHaveCounted,
+    NotCounted,
+    NotSafeYet,
+    OutOfBounds,
+    Refused,
+    Unreachable,
+)
+from .sessions import new_key
+
+__version__ = "2.1.0"
+__all__ = [
+    "Buffer",
+    "Cluster",
+    "Count",
+    "CounterError",
+    "Counters",
+    "MayHaveCounted",
+    "NotCounted",
+    "NotSafeYet",
+    "OutOfBounds",
+    "Refused",
+    "Unreachable",
+    "escape_name",
+    "main",
+    "new_key",
+    "read_token",
+]
+
+
+def main(arguments: list[str] | None = None) -> int:
+    """Run the `counter` command and return its exit status."""
+    from .cli.commands import run  # spares applications the import of click
+
+    return run(arguments)

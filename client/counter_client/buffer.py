@@ -1,0 +1,298 @@
+"""Client-side aggregation for high-volume counts such as page views."""
+
+import collections
+import contextlib
+import math
+import multiprocessing.util
+import operator
+import os
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+from .names import WindowSpec, split_batch, window_spec
+from .node import log
+from .process import ProcessLocal
+from .results import MayHaveCounted, NotSafeYet, Refused
+from .router import ClusterClock
+
+EXIT_TIMEOUT_S = 2.0
+RETRY_DELAY_S = 1.0
+PERMANENT_STATUSES = {400, 403, 409, 413, 422, 507}
+TIME_PROBLEMS = {"/problems/time-in-future", "/problems/window-expired"}
+
+Write = Callable[..., object]  # Counters.increment_many
+
+
+class Buffer:
+    """Sums increments in memory and sends them from a background thread.
+
+    Create one with `Counters.buffer`. Each sum is counted exactly once, in the window in which
+    it was added, even if an outage delays it. A forked child starts with an empty buffer.
+
+    The buffer is flushed when the interpreter or a `multiprocessing` child exits. Call `flush`
+    yourself where a process ends with `os._exit`, as RQ and Celery workers do.
+    """
+
+    def __init__(
+        self, write: Write, clock: ClusterClock, interval: float, capacity: int, timeout: float
+    ) -> None:
+        self._sender = ProcessLocal(lambda: Sender(write, clock, interval, capacity, timeout))
+
+    def add(self, name: str, amount: int = 1) -> None:
+        """Queue an increment without waiting for the cluster.
+
+        Raises:
+            TypeError: `amount` is not an integer.
+        """
+        self._sender.get().add(str(name), operator.index(amount))
+
+    @property
+    def pending(self) -> dict[str, int]:
+        """The amounts that have not been acknowledged yet, by counter name."""
+        return self._sender.get().pending()
+
+    @property
+    def dropped(self) -> int:
+        """The total absolute amount that overflowed the buffer or was rejected."""
+        return self._sender.get().dropped
+
+    def flush(self, timeout: float = 5.0) -> bool:
+        """Send everything added so far, waiting up to `timeout` seconds.
+
+        Returns:
+            True if all of it was counted. False if some is still `pending`, or if anything
+            was `dropped` since the last completed flush.
+        """
+        return self._sender.get().flush(timeout)
+
+    def close(self, timeout: float = 5.0) -> bool:
+        """Like `flush`, but also stop the thread. A later `add` restarts it."""
+        return self._sender.get().close(timeout)
+
+    def __enter__(self) -> "Buffer":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+@dataclass
+class Batch:
+    """Sums that belong to the same time window, or that have no window."""
+
+    is_windowed: bool
+    first_added: float  # monotonic
+    last_added: float
+    amounts: dict[str, int] = field(default_factory=dict)
+    key: str | None = None  # set once an attempt may have been counted
+    time_was_rejected: bool = False
+
+    def split(self) -> list["Batch"]:
+        """Return batches that each fit in one request, omitting sums of zero."""
+        amounts = {name: amount for name, amount in self.amounts.items() if amount}
+        return [replace(self, amounts=part) for part in split_batch(amounts)]
+
+    def halve(self) -> list["Batch"]:
+        """Return two batches with half of the names each."""
+        items = list(self.amounts.items())
+        return [replace(self, amounts=dict(half)) for half in (items[::2], items[1::2])]
+
+
+class Sender:
+    """The state and thread of a `Buffer` in one process.
+
+    The thread works in rounds: it moves all open batches to the queue, then sends until the
+    queue is empty. Queued batches never gain increments, so retrying one is safe.
+    """
+
+    def __init__(
+        self, write: Write, clock: ClusterClock, interval: float, capacity: int, timeout: float
+    ) -> None:
+        self._write = write
+        self._clock = clock
+        self._interval = interval
+        self._capacity = capacity
+        self._timeout = timeout
+        self._pid = os.getpid()
+
+        self._changed = threading.Condition()  # guards everything below
+        self._open: dict[tuple[WindowSpec, int] | None, Batch] = {}  # by window and its start
+        self._open_sums = 0
+        self._queue: list[Batch] = []
+        self._rounds_started = 0
+        self._rounds_finished = 0
+        self._round_awaited = 0
+        self._running = False
+        self._closing = False
+        self._overflowing = False
+        self._exit_hook: multiprocessing.util.Finalize[None] | None = None
+        self._exit_deadline = math.inf
+        self._dropped_reported = 0
+        self.dropped = 0
+
+    def add(self, name: str, amount: int) -> None:
+        """Add to a sum, starting the thread if necessary."""
+        now = self._clock.monotonic()
+        spec = window_spec(name)
+        window = (spec, spec.start(now + self._clock.offset)) if spec else None
+        with self._changed:
+            batch = self._open.get(window) or Batch(spec is not None, now, now)
+            if name not in batch.amounts:
+                if self._open_sums >= self._capacity:
+                    self._overflow(amount)
+                    return
+                self._open[window] = batch
+                self._open_sums += 1
+                if self._open_sums == 1:
+                    self._changed.notify_all()
+            batch.amounts[name] = batch.amounts.get(name, 0) + amount
+            batch.last_added = now
+            if not self._running:
+                self._start()
+        if multiprocessing.util.is_exiting():  # too late for the exit hook
+            self._close_at_exit()
+
+    def pending(self) -> dict[str, int]:
+        """Return the open and queued amounts by name."""
+        totals: collections.Counter[str] = collections.Counter()
+        with self._changed:
+            for batch in (*self._queue, *self._open.values()):
+                totals.update(batch.amounts)
+        return dict(totals)
+
+    def flush(self, timeout: float) -> bool:
+        """Wait for everything added so far. Return whether all of it was counted."""
+        deadline = time.monotonic() + timeout
+        with self._changed:
+            already_reported = self._dropped_reported
+            target = self._round_awaited = self._rounds_started + bool(self._open)
+            self._changed.notify_all()
+            send_inline = not self._running and self._rounds_finished < target
+            if send_inline:  # the thread could not be started
+                self._running = self._closing = True
+        if send_inline:
+            self._run(deadline)
+        with self._changed:
+            remaining = deadline - time.monotonic()
+            if not self._changed.wait_for(lambda: self._rounds_finished >= target, remaining):
+                return False
+            self._dropped_reported = self.dropped
+            return self.dropped == already_reported
+
+    def close(self, timeout: float) -> bool:
+        """Flush, and let the thread exit once it has nothing left to send."""
+        deadline = time.monotonic() + timeout
+        with self._changed:
+            self._closing = True
+        succeeded = self.flush(timeout)
+        with self._changed:
+            self._changed.wait_for(lambda: not self._running, deadline - time.monotonic())
+        if pending := self.pending():
+            log.warning("buffer closed with unacknowledged increments: amounts=%s", pending)
+        return succeeded
+
+    def _close_at_exit(self) -> None:
+        with self._changed:
+            self._exit_deadline = min(self._exit_deadline, time.monotonic() + EXIT_TIMEOUT_S)
+        self.close(self._exit_deadline - time.monotonic())
+
+    def _overflow(self, amount: int) -> None:
+        self.dropped += abs(amount)
+        if not self._overflowing:
+            self._overflowing = True
+            log.error("buffer is full, dropping new names: capacity=%d", self._capacity)
+
+    def _start(self) -> None:
+        # Unlike atexit, this also runs in multiprocessing children, and forks ignore it.
+        self._exit_hook = self._exit_hook or multiprocessing.util.Finalize(
+            None, self._close_at_exit, exitpriority=0
+        )
+        self._closing = False
+        with contextlib.suppress(RuntimeError):  # Python 3.12+ starts no threads at shutdown
+            threading.Thread(target=self._run, name="counter-buffer", daemon=True).start()
+            self._running = True
+
+    def _run(self, deadline: float = math.inf) -> None:
+        # Under gevent this thread is a greenlet, which survives a fork.
+        while (batch := self._next_batch(deadline)) and os.getpid() == self._pid:
+            try:
+                remainder = self._send(batch, min(deadline, time.monotonic() + self._timeout))
+            except Exception as error:  # nothing may kill the thread
+                log.warning("retrying batch: names=%d reason=%r", len(batch.amounts), error)
+                time.sleep(max(0, min(RETRY_DELAY_S, deadline - time.monotonic())))
+                continue
+            with self._changed:
+                self._queue[:1] = remainder
+
+    def _next_batch(self, deadline: float) -> Batch | None:
+        """Wait for a batch to send. Return None once closed and empty, or out of time."""
+        with self._changed:
+            while not self._queue and self._start_round():
+                pass
+            if self._queue and time.monotonic() < deadline:
+                return self._queue[0]
+            if self._exit_hook and not self._queue:
+                self._exit_hook.cancel()
+                self._exit_hook = None
+            self._running = False
+            self._changed.notify_all()
+            return None
+
+    def _start_round(self) -> bool:
+        """Queue the open batches when they are due. Return False once closed and empty."""
+        self._rounds_finished = self._rounds_started
+        self._changed.notify_all()
+        self._changed.wait_for(lambda: self._open or self._closing)
+        if not self._open:
+            return False
+        self._changed.wait_for(
+            lambda: self._closing or self._round_awaited > self._rounds_started, self._interval
+        )
+        self._queue = [part for batch in self._open.values() for part in batch.split()]
+        self._open = {}
+        self._open_sums = 0
+        self._overflowing = False
+        self._rounds_started += 1
+        return True
+
+    def _send(self, batch: Batch, deadline: float) -> list[Batch]:
+        """Send a batch and return the batches that replace it. Raise to have it retried."""
+        at = None
+        if batch.is_windowed:
+            self._clock.sync(deadline, force=batch.time_was_rejected)
+            # The midpoint stays inside the window even if the offset has shifted slightly.
+            at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
+        try:
+            self._write(
+                batch.amounts, at=at, key=batch.key, deadline=deadline - time.monotonic()
+            )
+        except NotSafeYet as error:
+            # Retrying until another node starts would hold up every later batch.
+            log.warning(
+                "batch is under-replicated: names=%d reason=%s", len(batch.amounts), error
+            )
+        except MayHaveCounted as error:
+            batch.key = error.key
+            raise
+        except Refused as error:
+            if error.status not in PERMANENT_STATUSES:
+                raise
+            return self._salvage(batch, error)
+        return []
+
+    def _salvage(self, batch: Batch, error: Refused) -> list[Batch]:
+        """Return what is worth resending of a rejected batch, or drop it."""
+        is_invalid = (error.status, error.type) == (400, "about:blank")
+        if error.type in TIME_PROBLEMS:
+            if not batch.time_was_rejected:
+                return [replace(batch, time_was_rejected=True)]
+        elif len(batch.amounts) > 1 and (batch.key is None or is_invalid):
+            # Bisect to isolate the offending name. An earlier attempt rules that out, unless
+            # the batch is plainly invalid, in which case no node can have counted it.
+            return replace(batch, key=None).halve()
+        log.error("dropping rejected increments: amounts=%s reason=%s", batch.amounts, error)
+        with self._changed:
+            self.dropped += sum(map(abs, batch.amounts.values()))
+        return []

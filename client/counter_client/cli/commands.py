@@ -1,0 +1,244 @@
+"""The entry point and the commands that map directly to client methods."""
+
+import io
+import json
+import os
+import re
+import subprocess
+import sys
+from typing import Any
+
+import click
+from click.shell_completion import (
+    BashComplete,
+    CompletionItem,
+    add_completion_class,
+    shell_complete,
+)
+
+from .. import __version__
+from ..results import CounterError, MayHaveCounted, NotSafeYet, Unreachable
+from .options import NAME, ExitStatus, Invocation, global_options
+from .status import status
+from .transfer import export_counts, import_counts
+
+EPILOG = """\b
+Exit status:
+  0    success
+  1    rejected; nothing was counted
+  2    invalid usage
+  3    `status` found a problem
+  4    counted, but --acks or --durable timed out
+  69   no node was reachable; nothing was counted
+  75   possibly counted; the error shows a command that retries safely
+  130  interrupted; writes show the same command as for 75
+
+\b
+Environment (options take precedence):
+  COUNTER_SERVERS, COUNTER_TOKEN, COUNTER_TOKEN_FILE, COUNTER_CA,
+  COUNTER_TIMEOUT
+"""
+
+ERROR_STATUSES: dict[type[CounterError], ExitStatus] = {
+    NotSafeYet: ExitStatus.NOT_SAFE_YET,
+    Unreachable: ExitStatus.UNREACHABLE,
+    MayHaveCounted: ExitStatus.MAY_HAVE_COUNTED,
+}
+
+
+class Commands(click.Group):
+    """A group whose commands accept the global options and tolerate a closed pipe."""
+
+    def add_command(self, cmd: click.Command, name: str | None = None) -> None:
+        cmd.params += global_options()
+        super().add_command(cmd, name)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except BrokenPipeError:  # as in `counter ls | head`, where click would exit with 1
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            return ExitStatus.OK
+
+
+@click.group(
+    cls=Commands,
+    params=global_options(),
+    epilog=EPILOG,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
+@click.version_option(__version__, message="counter %(version)s")
+def counter() -> None:
+    """Read and update the counters in a counter-server cluster."""
+
+
+counter.add_command(status)
+counter.add_command(import_counts)
+counter.add_command(export_counts)
+
+
+@counter.command(context_settings={"ignore_unknown_options": True})  # allows AMOUNT < 0
+@click.argument("name", type=NAME)
+@click.argument("amount", default=1)
+@click.option("--key", help="Idempotency key: runs with the same key count once.")
+@click.option("--acks", default=1, metavar="N", help="Wait until N nodes have applied it.")
+@click.option("--durable", is_flag=True, help="Wait until it is on disk.")
+@click.pass_obj
+def incr(
+    invocation: Invocation, name: str, amount: int, key: str | None, acks: int, durable: bool
+) -> None:
+    """Add AMOUNT (default: 1) to a counter and print its value."""
+    if re.match(r"-\D", name) and "--" not in invocation.arguments:
+        raise click.NoSuchOption(name)
+    key = key or invocation.generate_key()
+    counters = invocation.connect(writing=True)
+    count = counters.increment(name, amount, key=key, acks=acks, durable=durable)
+    invocation.print_count(name, count)
+
+
+@counter.command()
+@click.argument("name", type=NAME)
+@click.option("--to", default=0, metavar="N", help="The new value.")
+@click.option("--key", help="Idempotency key: runs with the same key reset once.")
+@click.pass_obj
+def reset(invocation: Invocation, name: str, to: int, key: str | None) -> None:
+    """Set a counter to 0 or another value."""
+    key = key or invocation.generate_key()
+    invocation.print_count(name, invocation.connect(writing=True).reset(name, to, key=key))
+
+
+class GetCommand(click.Command):
+    """Accepts `--fresh=active`. With an optional value, `--fresh NAME` would consume NAME."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        args = ["--fresh-active" if arg == "--fresh=active" else arg for arg in args]
+        return super().parse_args(ctx, args)
+
+
+@counter.command(cls=GetCommand)
+@click.argument("names", type=NAME, nargs=-1, required=True)
+@click.option("--fresh", is_flag=True, help="Ask all nodes; --fresh=active skips dead ones.")
+@click.option("--fresh-active", is_flag=True, hidden=True)
+@click.pass_obj
+def get(
+    invocation: Invocation, names: tuple[str, ...], fresh: bool, fresh_active: bool
+) -> None:
+    """Print the values of one or more counters."""
+    counters = invocation.connect()
+    counts = {
+        name: counters.count(name, fresh="active" if fresh_active else fresh) for name in names
+    }
+    if len(counts) == 1 and not invocation.json:
+        click.echo(counts[names[0]])
+    else:
+        invocation.print_counts(counts.items())
+
+
+@counter.command()
+@click.argument("prefix", type=NAME, default="")
+@click.option("-n", "limit", default=10, show_default=True, help="How many to list.")
+@click.pass_obj
+def top(invocation: Invocation, prefix: str, limit: int) -> None:
+    """List the largest counters."""
+    invocation.print_counts(invocation.connect().top(prefix, limit))
+
+
+@counter.command()
+@click.argument("prefix", type=NAME, default="")
+@click.pass_obj
+def ls(invocation: Invocation, prefix: str) -> None:
+    """List counters by name."""
+    invocation.print_counts(invocation.connect().counts(prefix))
+
+
+@counter.command()
+@click.argument("name", type=NAME)
+@click.option("--last", type=int, metavar="N", help="List only the last N windows.")
+@click.option("--csv", is_flag=True, help="Print CSV.")
+@click.pass_obj
+def history(invocation: Invocation, name: str, last: int | None, csv: bool) -> None:
+    """List the windows of a counter such as visits@1d."""
+    if "@" not in name:
+        raise click.UsageError("history needs a windowed counter, such as NAME@1d")
+    windows = invocation.connect().windows(name, last)
+    rows = [(f"{start:%Y-%m-%dT%H:%M:%SZ}", count) for start, count in windows]
+    if invocation.json:
+        click.echo(json.dumps(rows))
+    elif csv:
+        click.echo("\n".join(["start,count", *(f"{start},{count}" for start, count in rows)]))
+    else:
+        invocation.print_counts(rows)
+
+
+@counter.command()
+@click.argument("name", type=NAME)
+@click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
+@click.option("--until", type=int, metavar="N", help="Stop at N or more, then run COMMAND.")
+@click.pass_obj
+def watch(
+    invocation: Invocation, name: str, command: tuple[str, ...], until: int | None
+) -> int:
+    """Print a counter's value whenever it changes."""
+    if command and "--" not in invocation.arguments:
+        raise click.UsageError("watch takes one name; put -- before a command to run")
+    for count in invocation.connect().watch(name):
+        invocation.print_count(name, count)
+        if until is not None and count >= until:
+            break
+    return subprocess.run(command).returncode if command else ExitStatus.OK
+
+
+@add_completion_class
+class NameAwareBashComplete(BashComplete):
+    """Completes names that contain colons, which Bash treats as word separators."""
+
+    def get_completions(self, args: list[str], incomplete: str) -> list[CompletionItem]:
+        *args, word = re.sub("\n?:\n?", ":", "\n".join([*args, incomplete])).split("\n")
+        typed = word.rfind(":") + 1
+        items = super().get_completions(args, word)
+        return [CompletionItem(item.value[typed:], item.type) for item in items]
+
+
+@counter.command()
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+def completion(shell: str) -> int:
+    """Print a script that completes commands and counter names.
+
+    For example, add this to ~/.bashrc: source <(counter completion bash)
+    """
+    return shell_complete(counter, {}, "counter", "_COUNTER_COMPLETE", f"{shell}_source")
+
+
+def run(arguments: list[str] | None = None) -> int:
+    """Run a command line, by default `sys.argv`, and return the exit status."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="surrogateescape")
+    invocation = Invocation(list(sys.argv[1:] if arguments is None else arguments))
+    try:
+        result = counter.main(
+            invocation.arguments, "counter", standalone_mode=False, obj=invocation
+        )
+        return int(result or ExitStatus.OK)
+    except CounterError as error:
+        report(error)
+        if isinstance(error, MayHaveCounted):
+            report(f"to retry safely, run: {invocation.retry_command()}")
+        elif isinstance(error, Unreachable):
+            report("specify a node with --servers or COUNTER_SERVERS")
+        return ERROR_STATUSES.get(type(error), ExitStatus.REFUSED)
+    except click.ClickException as error:
+        error.show()
+        return ExitStatus.USAGE
+    except (OSError, ValueError) as error:
+        report(error)
+        return ExitStatus.USAGE
+    except click.Abort:
+        if invocation.is_writing:
+            report(f"possibly counted; to retry safely, run: {invocation.retry_command()}")
+        return ExitStatus.INTERRUPTED
+
+
+def report(message: object) -> None:
+    """Print an error message."""
+    click.echo(f"counter: {message}", err=True)

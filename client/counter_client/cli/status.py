@@ -1,0 +1,88 @@
+"""`counter status`: a health check for the whole cluster."""
+
+import json
+import math
+import re
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import click
+
+from ..client import Counters
+from ..results import Unreachable
+from .options import ExitStatus, Invocation
+
+POLL_INTERVAL_S = 0.5
+CAPACITY_WARNING = 0.8  # fraction of a limit
+
+
+@click.command()
+@click.option("--wait", default=0.0, metavar="SECONDS", help="Wait for problems to clear.")
+@click.pass_obj
+def status(invocation: Invocation, wait: float) -> int:
+    """Show the state of every node and any problems."""
+    counters = invocation.connect()
+    deadline = time.monotonic() + wait
+    shown = None
+    while True:
+        is_last_attempt = time.monotonic() >= deadline
+        try:
+            lines, problems = inspect_cluster(counters)
+        except Unreachable as error:
+            if is_last_attempt:
+                raise
+            problems = [str(error)]
+        if is_last_attempt or not problems:
+            break
+        if problems[0] != shown and sys.stderr.isatty() and not invocation.quiet:
+            shown = problems[0]
+            click.echo(f"waiting: {shown}", err=True)
+        time.sleep(POLL_INTERVAL_S)
+    if invocation.json:
+        click.echo(json.dumps({"nodes": lines, "problems": problems}))
+    else:
+        click.echo("\n".join([*lines, *(f"! {problem}" for problem in problems)]))
+    return ExitStatus.UNHEALTHY if problems else ExitStatus.OK
+
+
+def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
+    """Return a summary line for each node and a message for each problem."""
+    views, problems = counters.peers()
+    lines = []
+    for url, view in sorted(views.items()):
+        readiness = counters.inspect(url, "/readyz")
+        lines.append(summarize(url, view, is_ready=readiness.status == 200))
+        if readiness.status != 200:
+            problems.append(f"{url}: {readiness.detail}")
+        if (data := view["self"]["data"]) and not data["ok"]:
+            problems.append(f"{url} cannot write its data file: {data['error']}")
+        metrics = counters.inspect(url, "/metrics").body.decode()
+        problems += [f"{url} is using {usage}" for usage in near_capacity(metrics)]
+    versions = sorted({view["self"]["version"] for view in views.values()})
+    if len(versions) > 1:
+        problems.append(f"nodes are running different versions: {', '.join(versions)}")
+    return lines, problems
+
+
+def summarize(url: str, view: Mapping[str, Any], is_ready: bool) -> str:
+    """Format a node's `GET /peers` response as one tab-separated line."""
+    data = view["self"]["data"]
+    lags = [peer["unconfirmed"] for peer in view["peers"]]  # None for a dead peer
+    replication = f"{lags.count(0)} of {len(lags)} peers in sync"
+    if any(lags):
+        replication += f", up to {max(filter(None, lags))} increments behind"
+    storage = f"file {data['lag_s']:.0f} s behind" if data else "no data file"
+    state = "ready" if is_ready else "not ready"
+    return "\t".join([url, state, view["self"]["version"], replication, storage])
+
+
+def near_capacity(metrics: str) -> Iterator[str]:
+    """Describe each gauge in a node's Prometheus metrics that is close to its limit."""
+    samples = re.findall(r"^counter_(\w+) (\d+)$", metrics, re.MULTILINE)
+    gauges = {name: int(value) for name, value in samples}
+    for name, value in gauges.items():
+        limit = gauges.get(f"{name}_limit", math.inf)
+        if value > CAPACITY_WARNING * limit:
+            yield f"{value:,} of {limit:,} {name.replace('_', ' ')}"

@@ -1,0 +1,441 @@
+"""The `Counters` class."""
+
+import contextlib
+import json
+import math
+import os
+import threading
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+from typing import Any, Literal
+from urllib.parse import quote
+
+import urllib3
+
+from .buffer import Buffer
+from .names import split_batch, window_spec
+from .node import ConnectionOptions, Outcome, Request, Response, log, parse_server, read_token
+from .process import ProcessLocal
+from .results import (
+    Cluster,
+    Count,
+    CounterError,
+    MayHaveCounted,
+    NotCounted,
+    NotSafeYet,
+    Unreachable,
+)
+from .router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
+from .sessions import new_key, replica_of
+
+MAX_SERVER_WAIT_S = 60.0
+MAX_TRACKED_REPLICAS = 8
+
+
+class Counters:
+    """A client for a whole cluster. Create one per process; it is thread-safe and fork-safe.
+
+    Every method that contacts the cluster raises a `CounterError` subclass on failure.
+
+    Args:
+        servers: Node URLs, as a list or separated by commas. Defaults to $COUNTER_SERVERS,
+            then to http://localhost:8080.
+        token: The API token. Defaults to one given in a URL (http://:TOKEN@box1:8080), then
+            to $COUNTER_TOKEN, then to the contents of $COUNTER_TOKEN_FILE.
+        ca_file: Certificates to trust for HTTPS. Defaults to $COUNTER_CA.
+        cert: The paths of a client certificate and its private key.
+        timeout: Seconds allowed for one attempt at one node.
+        connect_timeout: Seconds allowed for a TCP handshake.
+        deadline: Seconds allowed for a whole call, including retries.
+        connect_deadline: A shorter deadline that applies while no node accepts connections.
+            With 0, calls fail immediately during an outage.
+        own_writes: Make reads include this client's earlier writes, at any node.
+        discover: Also use the peers of `servers`.
+        sticky: Route every request for a counter to the node that checks its bounds.
+
+    Raises:
+        ValueError: A URL or the token is malformed.
+        OSError: A token or certificate file cannot be read.
+    """
+
+    def __init__(
+        self,
+        servers: str | Iterable[str] | None = None,
+        *,
+        token: str | None = None,
+        ca_file: str | None = None,
+        cert: tuple[str, str] | None = None,
+        timeout: float = 2.0,
+        connect_timeout: float = 0.5,
+        deadline: float = 10.0,
+        connect_deadline: float = math.inf,
+        own_writes: bool = True,
+        discover: bool = True,
+        sticky: bool = False,
+    ) -> None:
+        if servers is None:
+            servers = os.environ.get("COUNTER_SERVERS") or "http://localhost:8080"
+        if isinstance(servers, str):
+            servers = servers.replace(",", " ").split()
+        tokens_by_url = dict(map(parse_server, servers))
+        if not tokens_by_url:
+            raise ValueError("at least one server is required")
+        if token is None:
+            token = next(filter(None, tokens_by_url.values()), "") or _token_from_environment()
+        ca_file = ca_file or os.environ.get("COUNTER_CA") or None
+        options = ConnectionOptions(token, ca_file, cert, connect_timeout)
+        if any(url.startswith("https:") for url in tokens_by_url):
+            options.tls_context()  # report unreadable files now rather than on first use
+        self._router = Router(
+            list(tokens_by_url), options, timeout, connect_deadline, discover
+        )
+        self._timeout = timeout
+        self._default_deadline = deadline
+        self._sticky = sticky
+        self._own_writes = OwnWrites(MAX_TRACKED_REPLICAS if own_writes else 0)
+        self._streams = ProcessLocal(EventStreams)
+
+    def close(self) -> None:
+        """Close all connections and stop every `watch`. The client remains usable."""
+        if streams := self._streams.pop():
+            streams.close()
+        self._router.close()
+
+    def __enter__(self) -> "Counters":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def increment(
+        self,
+        name: str = "default",
+        amount: int = 1,
+        *,
+        min: int | None = None,
+        max: int | None = None,
+        at: datetime | float | None = None,
+        key: str | None = None,
+        acks: int = 1,
+        durable: bool = False,
+        deadline: float | None = None,
+    ) -> Count:
+        """Add `amount` to a counter exactly once and return the new value.
+
+        Args:
+            name: A counter name, optionally with a window such as "visits@1h".
+            amount: May be negative. With a bound, 0 checks it without counting.
+            min: Reject the increment if the result would be lower.
+            max: Reject the increment if the result would be higher. All clients send a
+                counter's bounded increments to the same node while it is healthy.
+            at: When the event happened, as an aware datetime or Unix time. Selects the window.
+            key: Calls with the same key count once. "" turns deduplication off, so a retry
+                after a lost response may count twice.
+            acks: Wait until this many nodes have applied the increment.
+            durable: Wait until the increment is on disk.
+            deadline: Overrides the client's deadline, in seconds.
+
+        Raises:
+            OutOfBounds: The result would cross `min` or `max`. Nothing was counted.
+        """
+        query = {"amount": amount, "min": min, "max": max, "at": _format_time(at)}
+        query |= self._wait_options(acks, durable, deadline)
+        affinity = self._affinity(name, bounded=min is not None or max is not None)
+        request = Request("POST", _path("increment", name), query, affinity=affinity)
+        if amount == 0:
+            return self._router.call(request, self._deadline(deadline)).count()
+        return self._write(request, key, self._deadline(deadline)).count()
+
+    def increment_many(
+        self,
+        amounts: Mapping[str, int],
+        *,
+        at: datetime | float | None = None,
+        key: str | None = None,
+        acks: int = 1,
+        durable: bool = False,
+        deadline: float | None = None,
+    ) -> dict[str, Count]:
+        """Add {name: amount} to several counters and return their new values.
+
+        A batch of up to 1,000 names and 63 KiB is atomic; a larger one is sent in parts. The
+        keyword arguments are those of `increment`.
+
+        Raises:
+            MayHaveCounted: Some parts may have been counted. Retry the whole batch with
+                `key=error.key` to complete it.
+        """
+        query = {"at": _format_time(at), **self._wait_options(acks, durable, deadline)}
+        ends_at = self._deadline(deadline)
+        parts = list(split_batch(amounts))
+        if len(parts) > 1:
+            # A retry must be able to replay every part, but a session retains only the last.
+            key = key or new_key(self._router.clock.now())
+        counts: dict[str, Count] = {}
+        for index, part in enumerate(parts):
+            request = Request("POST", "/increments", query, json.dumps(part).encode())
+            part_key = f"{key}.{index}" if index else key or None
+            try:
+                response = self._write(request, part_key, ends_at)
+            except CounterError as error:
+                if len(parts) == 1 or (index == 0 and isinstance(error, NotCounted)):
+                    raise
+                failure = MayHaveCounted(
+                    f"failed after {len(counts)} of {len(amounts)} names: {error}"
+                )
+                failure.key, failure.tries = str(key), error.tries
+                raise failure from error
+            for name, value in response.json["counts"].items():
+                counts[name] = response.count(value)
+        return counts
+
+    def reset(self, name: str, to: int = 0, *, key: str | None = None) -> Count:
+        """Set a counter to `to` and return its value.
+
+        Concurrent increments that have not reached the node yet are added on top. Calls with
+        the same `key` take effect once.
+        """
+        request = Request(
+            "POST", _path("reset", name), {"to": to}, affinity=self._affinity(name)
+        )
+        return self._write(request, key or None, self._deadline()).count()
+
+    def buffer(self, *, interval: float = 0.05, most: int = 100_000, acks: int = 1) -> Buffer:
+        """Return a buffer that sums increments and sends them in the background.
+
+        Args:
+            interval: Seconds between batches.
+            most: The maximum number of sums waiting to be sent. Further names are dropped.
+            acks: The number of nodes that should apply each batch.
+        """
+        write = partial(self.increment_many, acks=acks)
+        return Buffer(write, self._router.clock, interval, most, self._default_deadline)
+
+    def count(
+        self,
+        name: str = "default",
+        *,
+        fresh: bool | Literal["active"] = False,
+        after: str = "",
+        deadline: float | None = None,
+    ) -> Count:
+        """Return a counter's value, or 0 if it does not exist.
+
+        Args:
+            name: A counter name. For a windowed counter, the current window is read.
+            fresh: Include everything that any node counted before this call, or fail.
+                "active" skips nodes that the cluster considers dead.
+            after: The id of an increment that the value must include.
+            deadline: Overrides the client's deadline, in seconds.
+        """
+        return self._read(name, {}, fresh, after, deadline).count()
+
+    def windows(self, name: str, last: int | None = None) -> list[tuple[datetime, int]]:
+        """Return (UTC start, count) for the `last` windows of a counter such as "visits@1h".
+
+        The current window comes last. By default, all retained windows are returned.
+        """
+        if last is None:
+            spec = window_spec(name)
+            last = spec.keep + 1 if spec else 1
+        return [
+            (datetime.fromisoformat(start.replace("Z", "+00:00")), count)
+            for start, count in self._read(name, {"last": last}).json["windows"]
+        ]
+
+    def top(self, prefix: str = "", limit: int = 10) -> list[tuple[str, int]]:
+        """Return (name, count) for the largest counters with a prefix, up to 1,000."""
+        request = Request(
+            "GET", "/counts", {"prefix": prefix, "limit": limit, "order": "value"}
+        )
+        return list(self._router.call(request, self._deadline()).json["counts"].items())
+
+    def counts(self, prefix: str = "") -> Iterator[tuple[str, int]]:
+        """Yield (name, count) for every counter with a prefix, sorted by name."""
+        query: dict[str, Any] = {"prefix": prefix, "limit": 1000}
+        while True:
+            page = self._router.call(Request("GET", "/counts", query), self._deadline()).json
+            yield from page["counts"].items()
+            if page["next"] is None:
+                return
+            query["start"] = page["next"]
+
+    def watch(self, name: str = "default") -> Iterator[Count]:
+        """Yield a counter's value now and as it changes, reconnecting until `close`."""
+        streams = self._streams.get()
+        request = Request("GET", _path("watch", name))
+        previous = None
+        while not streams.closed.is_set():
+            try:
+                response = self._router.call(request, self._deadline())
+            except Unreachable:
+                streams.closed.wait(MAX_BACKOFF_S)
+                continue
+            for value in streams.read(response):
+                if value != previous:
+                    yield response.count(value)
+                previous = value
+            streams.closed.wait(INITIAL_BACKOFF_S)  # a stopping node ends streams instantly
+
+    def now(self) -> float:
+        """Return the cluster time as Unix time. A node is asked at most once a minute."""
+        self._router.clock.sync(self._deadline())
+        return self._router.clock.now()
+
+    def peers(self, *, deadline: float | None = None) -> Cluster:
+        """Ask every node for its view of the cluster, and report where they disagree."""
+        views: dict[str, Mapping[str, Any]] = {}
+        urls: dict[str, str] = {}  # by node id, since a node may have several URLs
+        problems = []
+        for response in self._router.survey(self._deadline(deadline)):
+            url = response.node.url
+            if response.outcome is Outcome.OK:
+                views[urls.setdefault(response.json["self"]["id"], url)] = response.json
+            elif response.node.id not in urls:
+                problems.append(f"{url} is not responding: {response.detail}")
+        for url, view in views.items():
+            lost = [peer["address"] for peer in view["peers"] if peer["state"] != "active"]
+            unknown = urls.keys() - {node["id"] for node in (view["self"], *view["peers"])}
+            problems += [f"{url} cannot reach {address}" for address in lost]
+            problems += [f"{url} has not discovered {urls[node_id]}" for node_id in unknown]
+        return Cluster(views, problems)
+
+    def inspect(self, url: str, path: str) -> Response:
+        """GET a path such as "/metrics" from one of the nodes in `peers`, without failover."""
+        return self._router.probe(url, Request("GET", path))
+
+    def _write(self, request: Request, key: str | None, ends_at: float) -> Response:
+        try:
+            if key is None:
+                response = self._router.call_once(request, ends_at)
+            else:
+                response = self._router.call(replace(request, key=key), ends_at)
+        except NotSafeYet as error:
+            self._own_writes.add(error.count.id)
+            raise
+        self._own_writes.add(response.json["id"])
+        return response
+
+    def _read(
+        self,
+        name: str,
+        query: dict[str, Any],
+        fresh: bool | Literal["active"] = False,
+        after: str = "",
+        deadline: float | None = None,
+    ) -> Response:
+        awaited = (*self._own_writes.ids, after) if after else self._own_writes.ids
+        if fresh or awaited:
+            query |= {"fresh": str(fresh).lower()} if fresh else {"after": ",".join(awaited)}
+            query["timeout"] = self._server_wait(deadline)
+        request = Request("GET", _path("count", name), query, affinity=self._affinity(name))
+        try:
+            return self._router.call(request, self._deadline(deadline))
+        except Unreachable:
+            # An awaited write may have died with its node, which must not fail all reads.
+            self._own_writes.discard(awaited)
+            raise
+
+    def _affinity(self, name: str, bounded: bool = False) -> str:
+        # The suffix is left out because "@60m" and "@1h" are the same counter.
+        return name.partition("@")[0] if bounded or self._sticky else ""
+
+    def _deadline(self, seconds: float | None = None) -> float:
+        return time.monotonic() + (self._default_deadline if seconds is None else seconds)
+
+    def _wait_options(
+        self, acks: int, durable: bool, deadline: float | None
+    ) -> dict[str, Any]:
+        if acks <= 1 and not durable:
+            return {}
+        return {
+            "acks": acks if acks > 1 else None,
+            "durable": "true" if durable else None,
+            "timeout": self._server_wait(deadline),
+        }
+
+    def _server_wait(self, deadline: float | None) -> float:
+        """Return how many seconds a node may block and still respond before we time out."""
+        timeout = min(self._timeout, deadline or self._default_deadline)
+        return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
+
+
+class OwnWrites:
+    """The increments that a read must wait for to see this client's writes.
+
+    Nodes apply a replica's increments in order, so the latest id per replica is enough.
+    """
+
+    def __init__(self, capacity: int) -> None:
+        self.ids: tuple[str, ...] = ()  # newest first; a forked child inherits them
+        self._capacity = capacity
+        self._lock = ProcessLocal(lambda: threading.Lock())  # serializes updates of `ids`
+
+    def add(self, increment_id: str) -> None:
+        """Record an acknowledged write."""
+        replica = replica_of(increment_id)
+        with self._lock.get():
+            latest = max(id for id in (increment_id, *self.ids) if id.startswith(replica))
+            others = [id for id in self.ids if not id.startswith(replica)]
+            self.ids = (latest, *others)[: self._capacity]
+
+    def discard(self, ids: tuple[str, ...]) -> None:
+        """Stop waiting for these writes."""
+        with self._lock.get():
+            self.ids = tuple(id for id in self.ids if id not in ids)
+
+
+class EventStreams:
+    """The open server-sent event streams of a client, which another thread can interrupt."""
+
+    def __init__(self) -> None:
+        self.closed = threading.Event()
+        self._open: set[urllib3.BaseHTTPResponse] = set()
+
+    def read(self, response: Response) -> Iterator[int]:
+        """Yield the counts in a stream until it ends, fails or is interrupted."""
+        stream = response.stream
+        if stream is None:
+            return
+        self._open.add(stream)
+        unparsed = b""
+        try:
+            while not self.closed.is_set() and (data := stream.read1(8192)):
+                *events, unparsed = (unparsed + data).split(b"\n\n")
+                for event in events:
+                    if event.startswith(b"data: "):
+                        yield json.loads(event.removeprefix(b"data: "))["count"]
+        except urllib3.exceptions.HTTPError as error:
+            log.info("stream failed: node=%s reason=%s", response.node.url, error)
+        finally:
+            self._open.discard(stream)
+            stream.close()
+
+    def close(self) -> None:
+        """Interrupt all readers."""
+        self.closed.set()
+        for stream in self._open.copy():
+            with contextlib.suppress(OSError, ValueError, RuntimeError):  # it has just ended
+                stream.shutdown()
+
+
+def _token_from_environment() -> str:
+    path = os.environ.get("COUNTER_TOKEN_FILE")
+    return os.environ.get("COUNTER_TOKEN") or (read_token(path) if path else "")
+
+
+def _path(action: str, name: str) -> str:
+    if not name:
+        raise ValueError("the counter name is empty")
+    return f"/{action}/{quote(name, safe='')}"
+
+
+def _format_time(at: datetime | float | None) -> str | None:
+    if isinstance(at, datetime):
+        if at.utcoffset() is None:
+            raise ValueError("`at` needs a time zone, such as datetime.now(timezone.utc)")
+        at = at.timestamp()
+    return None if at is None else str(math.floor(at))  # windows start on whole seconds

@@ -1,0 +1,137 @@
+"""urllib3 connections whose timeout is a deadline.
+
+A socket timeout applies to each system call separately and not at all to DNS, so a stalled
+resolver or a response that trickles in could hold a call indefinitely.
+"""
+
+# getaddrinfo() imports this lazily. A fork during that import would deadlock the child.
+import encodings.idna  # noqa: F401
+import http.client
+import io
+import socket
+import threading
+import time
+from collections.abc import Sequence
+from concurrent import futures
+from typing import Any
+
+from urllib3 import HTTPConnectionPool, HTTPSConnectionPool
+from urllib3.connection import HTTPConnection, HTTPSConnection
+
+EVENT_STREAM = "text/event-stream"
+STREAM_TIMEOUT_S = 20.0  # an idle stream carries a comment every 15 s
+
+
+class ConnectError(Exception):
+    """No connection was established, so the request was certainly not sent."""
+
+
+def time_left(deadline: float) -> float:
+    """Return the seconds until a monotonic deadline, or raise TimeoutError if it passed."""
+    remaining = deadline - time.monotonic()
+    if remaining <= 0:
+        raise TimeoutError("timed out")
+    return remaining
+
+
+def resolve(host: str, port: int, timeout: float) -> Sequence[tuple[Any, ...]]:
+    """Call getaddrinfo() with a timeout. A lookup cannot be cancelled, only abandoned."""
+    result: futures.Future[Sequence[tuple[Any, ...]]] = futures.Future()
+
+    def look_up() -> None:
+        try:
+            result.set_result(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+        except (OSError, UnicodeError) as error:
+            result.set_exception(error)
+
+    try:
+        threading.Thread(target=look_up, name="counter-dns", daemon=True).start()
+    except RuntimeError:  # the interpreter is shutting down
+        look_up()
+    try:
+        return result.result(timeout)
+    except futures.TimeoutError:
+        raise TimeoutError(f"timed out resolving {host}") from None
+
+
+class DeadlineReader(io.RawIOBase):
+    """Reads from a socket, treating its initial timeout as the total for all reads."""
+
+    def __init__(self, raw: io.RawIOBase, sock: socket.socket) -> None:
+        self.is_stream = False  # streams never end, so they time out only when idle
+        self._raw = raw
+        self._socket = sock
+        self._deadline = time.monotonic() + (sock.gettimeout() or 0)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int | None:
+        timeout = STREAM_TIMEOUT_S if self.is_stream else time_left(self._deadline)
+        self._socket.settimeout(timeout)
+        return self._raw.readinto(buffer)
+
+    def close(self) -> None:
+        self._raw.close()
+        super().close()
+
+
+class DeadlineResponse(http.client.HTTPResponse):
+    """A response that must arrive in full within the read timeout."""
+
+    def __init__(self, sock: socket.socket, *args: Any, **kwargs: Any) -> None:
+        super().__init__(sock, *args, **kwargs)
+        self._reader = DeadlineReader(self.fp.detach(), sock)
+        self.fp = io.BufferedReader(self._reader)
+
+    def begin(self) -> None:
+        super().begin()
+        self._reader.is_stream = self.headers.get_content_type() == EVENT_STREAM
+
+
+class Connection(HTTPConnection):
+    """Connects within `timeout`, allowing `connect_timeout` for each of the host's IPs."""
+
+    response_class = DeadlineResponse
+
+    def __init__(self, *args: Any, connect_timeout: float, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._connect_timeout = connect_timeout
+
+    def connect(self) -> None:
+        try:
+            super().connect()
+        except (OSError, ValueError) as error:
+            raise ConnectError(error) from error
+
+    def _new_conn(self) -> socket.socket:
+        assert isinstance(self.timeout, int | float)
+        deadline = time.monotonic() + self.timeout
+        failure = OSError(f"{self.host} has no address")
+        for *_, address in resolve(self._dns_host, self.port, self.timeout):
+            timeout = min(self._connect_timeout, time_left(deadline))
+            try:
+                sock = socket.create_connection(address[:2], timeout)
+            except OSError as error:
+                failure = error
+                continue
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            sock.settimeout(max(deadline - time.monotonic(), 0.001))  # for the TLS handshake
+            return sock
+        raise failure
+
+
+class TlsConnection(Connection, HTTPSConnection):
+    """A `Connection` over TLS."""
+
+
+class Pool(HTTPConnectionPool):
+    """A pool of `Connection` objects."""
+
+    ConnectionCls = Connection
+
+
+class TlsPool(HTTPSConnectionPool):
+    """A pool of `TlsConnection` objects."""
+
+    ConnectionCls = TlsConnection

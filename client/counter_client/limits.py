@@ -1,0 +1,226 @@
+"""A storage backend for the `limits` package, which Flask-Limiter and slowapi build on.
+
+    import counter_client.limits  # registers the URI schemes
+
+    Limiter(get_remote_address, app=app, storage_uri="counter://box1:8080,box2:8080,box3:8080")
+
+Each limit is a windowed counter such as `limits:LIMITER:192.0.2.7:10:1:minute@60s:1`, which
+expires by itself. All workers route it to the same node, so a healthy cluster admits exactly
+the limit. Failover and network partitions can admit more.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import math
+import re
+import time
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import quote
+
+import limits.aio.storage
+import limits.storage
+from limits.limits import GRANULARITIES
+
+from .client import Counters
+from .results import CounterError, MayHaveCounted, OutOfBounds, Unreachable
+
+MAX_KEY_LENGTH = 200  # leaves room for the prefix in a 256-byte name
+SLOW_FAILURE_S = 0.25
+CIRCUIT_OPEN_S = 2.0
+
+# A web request is waiting for each call, so fail quickly.
+CLIENT_DEFAULTS: dict[str, Any] = {
+    "timeout": 0.5,
+    "deadline": 1.0,
+    "connect_deadline": 0,
+    "own_writes": False,
+    "sticky": True,
+}
+
+
+class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounterSupport):
+    """Storage for the fixed-window and sliding-window-counter strategies.
+
+    Hits carry no idempotency key. One that counts twice after a lost response merely makes
+    the limit stricter, and in return rate limiting never depends on room in the key table.
+
+    Args:
+        uri: `counter://[:TOKEN@]HOST:PORT[,HOST:PORT...]`, or `counter+https://...` for TLS.
+        wrap_exceptions: Raise `limits.errors.StorageError` instead of `CounterError`.
+        key_prefix: Separates applications that share a cluster.
+        **options: Passed to `Counters`.
+    """
+
+    STORAGE_SCHEME = ["counter", "counter+https"]  # noqa: RUF012
+
+    def __init__(
+        self,
+        uri: str,
+        wrap_exceptions: bool = False,
+        key_prefix: str = "limits",
+        **options: Any,
+    ) -> None:
+        super().__init__(uri, wrap_exceptions=wrap_exceptions)
+        scheme, _, addresses = uri.partition("://")
+        scheme = "https" if scheme.endswith("https") else "http"
+        servers = [f"{scheme}://{address}" for address in addresses.split(",") if address]
+        self.counters = Counters(servers or None, **(CLIENT_DEFAULTS | options))
+        self._prefix = f"{key_prefix}:"
+        self._circuit_open_until = 0.0
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        return CounterError
+
+    def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+        """Add hits to the current window and return its count."""
+        if amount == 0:
+            return self.get(key)
+        with self._circuit_breaker():
+            return self.counters.increment(self._name(key), amount, key="")
+
+    def get(self, key: str) -> int:
+        """Return the current window's count."""
+        with self._circuit_breaker():
+            return self.counters.count(self._name(key))
+
+    def get_expiry(self, key: str) -> float:
+        """Return the Unix time at which the limit resets, which is now if it has no hits."""
+        with self._circuit_breaker():
+            [(start, count)] = self.counters.windows(self._name(key), last=1)
+        return start.timestamp() + period_of(key) if count else time.time()
+
+    def acquire_sliding_window_entry(
+        self, key: str, limit: int, expiry: int, amount: int = 1
+    ) -> bool:
+        """Add hits unless the weighted count would exceed `limit`. Return whether it did."""
+        previous, previous_ttl, current, _ = self.get_sliding_window(key, expiry)
+        allowance = limit - math.floor(previous * previous_ttl / expiry)
+        if current + amount > allowance:
+            return False
+        with self._circuit_breaker():
+            try:  # the node repeats the check atomically, as other workers may be racing us
+                self.counters.increment(self._name(key), amount, max=allowance, key="")
+            except OutOfBounds:
+                return False
+        return True
+
+    def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        """Return the count and TTL in seconds of the previous window, then of the current."""
+        with self._circuit_breaker():
+            (_, previous), (start, current) = self.counters.windows(self._name(key), last=2)
+            elapsed = self.counters.now() - start.timestamp()
+        ttl = min(max(expiry - elapsed, 0), expiry)
+        return previous, ttl if previous else 0, current, ttl + expiry if current else 0
+
+    def check(self) -> bool:
+        """Return whether any node responds."""
+        try:
+            with self._circuit_breaker():
+                self.counters.count()
+        except CounterError:
+            return False
+        return True
+
+    def reset(self) -> int:
+        """Clear all limits with this storage's prefix, and return how many had hits."""
+        return sum(
+            self._clear(name) for name, _ in self.counters.counts(self._prefix) if "@" in name
+        )
+
+    def clear(self, key: str) -> None:
+        """Forget all hits of one limit."""
+        self._clear(self._name(key))
+
+    def clear_sliding_window(self, key: str, expiry: int) -> None:
+        """Forget all hits of one limit."""
+        self.clear(key)
+
+    def _clear(self, name: str) -> bool:
+        with self._circuit_breaker():
+            windows = [(start, count) for start, count in self.counters.windows(name) if count]
+            for start, count in windows:
+                with contextlib.suppress(OutOfBounds):  # another worker cleared it first
+                    self.counters.increment(name, -count, min=0, at=start)
+        return bool(windows)
+
+    def _name(self, key: str) -> str:
+        name = quote(key, safe="", errors="surrogatepass").replace("%2F", ":")
+        if len(name) > MAX_KEY_LENGTH:
+            name = hashlib.sha256(name.encode()).hexdigest()
+        return f"{self._prefix}{name}@{period_of(key)}s:1"
+
+    @contextlib.contextmanager
+    def _circuit_breaker(self) -> Iterator[None]:
+        """After a call has timed out, fail the next ones without waiting."""
+        started_at = time.monotonic()
+        if started_at < self._circuit_open_until:
+            raise Unreachable("not sent, because the previous request timed out")
+        try:
+            yield
+        except (Unreachable, MayHaveCounted):
+            if time.monotonic() - started_at > SLOW_FAILURE_S:
+                self._circuit_open_until = time.monotonic() + CIRCUIT_OPEN_S
+            raise
+
+
+class AsyncCounterStorage(
+    limits.aio.storage.Storage, limits.aio.storage.SlidingWindowCounterSupport
+):
+    """`CounterStorage` for `async+counter://` URIs. Calls run in the loop's thread pool."""
+
+    STORAGE_SCHEME = ["async+counter", "async+counter+https"]  # noqa: RUF012
+
+    def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
+        super().__init__(uri, wrap_exceptions=wrap_exceptions)
+        self._storage = CounterStorage(uri, **options)
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        return CounterError
+
+    async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+        return await asyncio.to_thread(self._storage.incr, key, expiry, amount)
+
+    async def get(self, key: str) -> int:
+        return await asyncio.to_thread(self._storage.get, key)
+
+    async def get_expiry(self, key: str) -> float:
+        return await asyncio.to_thread(self._storage.get_expiry, key)
+
+    async def acquire_sliding_window_entry(
+        self, key: str, limit: int, expiry: int, amount: int = 1
+    ) -> bool:
+        acquire = self._storage.acquire_sliding_window_entry
+        return await asyncio.to_thread(acquire, key, limit, expiry, amount)
+
+    async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        return await asyncio.to_thread(self._storage.get_sliding_window, key, expiry)
+
+    async def check(self) -> bool:
+        return await asyncio.to_thread(self._storage.check)
+
+    async def reset(self) -> int:
+        return await asyncio.to_thread(self._storage.reset)
+
+    async def clear(self, key: str) -> None:
+        await asyncio.to_thread(self._storage.clear, key)
+
+    async def clear_sliding_window(self, key: str, expiry: int) -> None:
+        await self.clear(key)
+
+
+def period_of(key: str) -> int:
+    """Return a limit's period in seconds, given its key, which ends like "/10/1/minute".
+
+    The storage interface does not pass the period to `get` or `clear`.
+
+    Raises:
+        ValueError: The key was not produced by `RateLimitItem.key_for`.
+    """
+    match = re.search(r"/([0-9]+)/(\w+)$", key)
+    if match is None or match[2] not in GRANULARITIES:
+        raise ValueError(f"{key!r} is not a RateLimitItem key")
+    return int(match[1]) * GRANULARITIES[match[2]].GRANULARITY.seconds

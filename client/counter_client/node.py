@@ -1,0 +1,284 @@
+"""Sends one request to one node and classifies the outcome."""
+
+import enum
+import json
+import logging
+import re
+import shlex
+import ssl
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, unquote, urlencode, urlsplit
+
+import urllib3
+from urllib3.exceptions import ClosedPoolError, HTTPError, ReadTimeoutError
+
+from .connection import EVENT_STREAM, ConnectError, Pool, TlsPool
+from .process import ProcessLocal
+from .results import Count
+from .sessions import SessionPool
+
+log = logging.getLogger("counter_client")
+
+COOLDOWN_S = 5.0  # how long a failed node is tried last
+MAX_IDLE_CONNECTIONS = 128
+HEADER_VALUE = re.compile(r"[!-~]*")
+SERVER_URL = re.compile(r"(?:(?P<scheme>\w+)://)?(?:(?P<credentials>.*)@)?(?P<location>.*)")
+
+
+def read_token(path: str) -> str:
+    """Return the API token stored in a file."""
+    return Path(path).read_text(encoding="utf-8-sig").strip()
+
+
+def parse_server(text: str) -> tuple[str, str]:
+    """Split "http://:TOKEN@host:8080" into a URL that is safe to log and the token, if any.
+
+    Raises:
+        ValueError: The URL is invalid. The message omits it, as it may contain a token.
+    """
+    if match := SERVER_URL.fullmatch(text.strip()):
+        url = f"{match['scheme'] or 'http'}://{match['location']}".rstrip("/")
+        user, _, password = (match["credentials"] or "").partition(":")
+        if _is_http_url(url):
+            return url, unquote(password or user)
+    raise ValueError("invalid server URL; expected one such as http://box1:8080")
+
+
+def _is_http_url(url: str) -> bool:
+    try:
+        parts = urllib3.util.parse_url(url)
+    except ValueError:
+        return False
+    return (
+        "://" in url
+        and parts.scheme in ("http", "https")
+        and bool(parts.host)
+        and not parts.query
+    )
+
+
+@dataclass(frozen=True)
+class ConnectionOptions:
+    """The credentials and settings that apply to every node."""
+
+    token: str = field(repr=False)
+    ca_file: str | None
+    cert: tuple[str, str] | None
+    connect_timeout: float
+
+    def __post_init__(self) -> None:
+        if not HEADER_VALUE.fullmatch(self.token):
+            raise ValueError("the token must consist of visible ASCII characters")
+
+    def tls_context(self) -> ssl.SSLContext:
+        """Load the certificates. Raises OSError if a file is missing or invalid."""
+        context = ssl.create_default_context(cafile=self.ca_file)
+        if self.cert is not None:
+            context.load_cert_chain(*self.cert)
+        return context
+
+
+@dataclass(frozen=True)
+class Request:
+    """A request that any node can serve.
+
+    Attributes:
+        query: Parameters whose value is None are omitted.
+        key: The idempotency key, or "" for none.
+        affinity: Requests with the same non-empty affinity prefer the same node.
+    """
+
+    method: str
+    path: str
+    query: Mapping[str, Any] = field(default_factory=dict)
+    body: bytes | None = None
+    key: str = ""
+    affinity: str = ""
+
+    def __post_init__(self) -> None:
+        if not HEADER_VALUE.fullmatch(self.key):
+            raise ValueError(f"a key must consist of visible ASCII characters: {self.key!r}")
+
+    @property
+    def target(self) -> str:
+        """The path and query string."""
+        query = {name: value for name, value in self.query.items() if value is not None}
+        return f"{self.path}?{urlencode(query, quote_via=quote)}" if query else self.path
+
+
+class Outcome(enum.Enum):
+    """What an attempt says about whether the request was applied."""
+
+    OK = enum.auto()
+    NOT_SAFE = enum.auto()  # applied, but `acks` or `durable` timed out
+    REJECTED = enum.auto()  # not applied, and other nodes would reject it too
+    UNAVAILABLE = enum.auto()  # not applied, but another node may accept it
+    NOT_SENT = enum.auto()  # no connection
+    UNKNOWN = enum.auto()
+
+
+def classify(status: int, content_type: str, problem: str | None) -> Outcome:
+    """Interpret a response, which may be a proxy's error page rather than a node's."""
+    from_node = content_type.startswith(("application/", "text/plain; version="))
+    if status == 200 and from_node:
+        return Outcome.OK
+    if status == 202 and from_node:
+        return Outcome.NOT_SAFE
+    if status == 408 or (status == 503 and content_type == "application/problem+json"):
+        return Outcome.UNAVAILABLE
+    if 300 <= status < 500 or status == 507 or problem == "/problems/peers-lost":
+        return Outcome.REJECTED
+    return Outcome.UNKNOWN
+
+
+@dataclass(frozen=True)
+class Response:
+    """A node's response, or the reason why there was none."""
+
+    node: "Node"
+    outcome: Outcome
+    detail: str = ""
+    status: int = 0
+    body: bytes = b""
+    json: Mapping[str, Any] = field(default_factory=dict)
+    retry_after: float = 0.0
+    replayed: bool = False
+    stream: urllib3.BaseHTTPResponse | None = None  # server-sent events, still unread
+
+    @property
+    def problem(self) -> str:
+        """The RFC 9457 problem type."""
+        return str(self.json.get("type", "about:blank"))
+
+    def count(self, value: int | None = None) -> Count:
+        """Annotate `value`, by default the response's own count, with the write's details."""
+        count = Count(self.json.get("count", 0) if value is None else value)
+        count.id = self.json.get("id", "")
+        count.acks = self.json.get("acks", 1)
+        count.durable = self.json.get("durable", False)
+        count.replayed = self.replayed
+        count.node = self.node.url
+        return count
+
+
+class Node:
+    """One server, with its connections, sessions and recent health. Thread-safe.
+
+    A discovered node has a `node_id`, which is sent with every request. If another process
+    takes over the address, possibly one in a different cluster, it rejects these requests.
+    """
+
+    def __init__(self, url: str, options: ConnectionOptions, node_id: str = "") -> None:
+        self.url = url
+        self.id = node_id
+        self.sessions = ProcessLocal(SessionPool)
+        self._options = options
+        self._location = urlsplit(url)
+        self._pool = ProcessLocal(self._create_pool)
+        self._cooldown_until = 0.0  # monotonic; 0 while the node is healthy
+        self._headers = {"Counter-Node": node_id} if node_id else {}
+        if options.token:
+            self._headers["Authorization"] = f"Bearer {options.token}"
+
+    @property
+    def failed_recently(self) -> bool:
+        """Whether other nodes should be tried first."""
+        return time.monotonic() < self._cooldown_until
+
+    def close(self) -> None:
+        """Close all idle connections. The next request opens a new one."""
+        if pool := self._pool.pop():
+            pool.close()
+
+    def send(self, request: Request, timeout: float) -> Response:
+        """Make one attempt and update the node's health. Failures are returned, not raised."""
+        if self._cooldown_until:
+            # Keep other threads away while this one finds out whether the node is back.
+            self._cooldown_until = time.monotonic() + COOLDOWN_S
+        response = self.probe(request, timeout)
+        # A node that was told to wait for its peers is not to blame if we hang up first.
+        if response.status or timeout > 1.5 * request.query.get("timeout", 0):
+            self._update_health(response)
+        return response
+
+    def probe(self, request: Request, timeout: float) -> Response:
+        """Like `send`, but without affecting the node's health or logging a failure."""
+        if timeout <= 0:
+            return Response(self, Outcome.NOT_SENT, "deadline exceeded")
+        if log.isEnabledFor(logging.DEBUG):
+            log.debug("%s", self._as_curl(request))
+        key_header = {"Idempotency-Key": request.key} if request.key else {}
+        try:
+            raw = self._pool.get().urlopen(
+                request.method,
+                self._location.path + request.target,
+                body=request.body,
+                headers=self._headers | key_header,
+                timeout=urllib3.Timeout(total=timeout),
+                retries=False,
+                redirect=False,
+                preload_content=False,
+            )
+            return self._parse(raw)
+        except ClosedPoolError:  # another thread has just called close()
+            return self.probe(request, timeout)
+        except ConnectError as error:
+            return Response(self, Outcome.NOT_SENT, str(error))
+        except (HTTPError, ValueError) as error:
+            # If a NAT dropped this connection, it has dropped the other idle ones as well.
+            self.close()
+            detail = "timed out" if isinstance(error, ReadTimeoutError) else error.args[-1]
+            return Response(self, Outcome.UNKNOWN, str(detail))
+
+    def _create_pool(self) -> urllib3.HTTPConnectionPool:
+        settings: dict[str, Any] = {
+            "host": self._location.hostname,
+            "maxsize": MAX_IDLE_CONNECTIONS,
+            "connect_timeout": self._options.connect_timeout,
+        }
+        if self._location.scheme == "https":
+            context = self._options.tls_context()
+            return TlsPool(port=self._location.port or 443, ssl_context=context, **settings)
+        return Pool(port=self._location.port or 80, **settings)
+
+    def _parse(self, raw: urllib3.BaseHTTPResponse) -> Response:
+        content_type = raw.headers.get("Content-Type", "")
+        if content_type.startswith(EVENT_STREAM):
+            return Response(self, Outcome.OK, stream=raw)
+        body = raw.read()
+        fields = json.loads(body) if content_type.startswith("application/") else {}
+        if not isinstance(fields, dict):
+            raise ValueError(f"expected a JSON object, got {body[:40]!r}")
+        retry_after = raw.headers.get("Retry-After", "")  # a proxy may send a date instead
+        return Response(
+            node=self,
+            outcome=classify(raw.status, content_type, fields.get("type")),
+            detail=fields.get("detail") or f"{raw.status} {raw.reason}",
+            status=raw.status,
+            body=body,
+            json=fields,
+            retry_after=float(retry_after) if retry_after.isdecimal() else 0.0,
+            replayed="Idempotent-Replayed" in raw.headers,
+        )
+
+    def _update_health(self, response: Response) -> None:
+        if response.outcome in (Outcome.UNAVAILABLE, Outcome.NOT_SENT, Outcome.UNKNOWN):
+            if not self._cooldown_until:
+                log.warning("node failed: node=%s reason=%s", self.url, response.detail)
+            self._cooldown_until = time.monotonic() + COOLDOWN_S
+        elif self._cooldown_until:
+            self._cooldown_until = 0.0
+            log.info("node recovered: node=%s", self.url)
+
+    def _as_curl(self, request: Request) -> str:
+        words = ["curl", "-X", request.method, self.url + request.target]
+        if request.key:
+            words += ["-H", f"Idempotency-Key: {request.key}"]
+        if request.body:
+            words += ["-d", request.body.decode()]
+        token = ' -H "Authorization: Bearer $COUNTER_TOKEN"' if self._options.token else ""
+        return shlex.join(words) + token

@@ -1,0 +1,274 @@
+"""Node selection, failover and discovery. Deadlines here are times on the monotonic clock."""
+
+import hashlib
+import math
+import random
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import Any
+
+from .node import ConnectionOptions, Node, Outcome, Request, Response
+from .process import ProcessLocal
+from .results import (
+    CounterError,
+    MayHaveCounted,
+    NotSafeYet,
+    OutOfBounds,
+    Refused,
+    Unreachable,
+)
+from .sessions import Session, new_key, replica_of
+
+INITIAL_BACKOFF_S = 0.05
+MAX_BACKOFF_S = 1.0
+DISCOVERY_INTERVAL_S = 60.0
+CLOCK_SYNC_INTERVAL_S = 60.0
+
+GET_PEERS = Request("GET", "/peers")
+KEY_PROBLEMS = {"/problems/key-too-old", "/problems/key-reused", "/problems/session-stale"}
+
+jitter = random.SystemRandom()  # unlike the default generator, differs after any fork
+
+
+class ClusterClock:
+    """Tracks cluster time as an offset from the monotonic clock.
+
+    This keeps keys and event times valid on a host whose wall clock is wrong.
+    """
+
+    def __init__(self, call: Callable[[Request, float], Response]) -> None:
+        self.offset = time.time() - time.monotonic()  # a guess until the first sync
+        self.monotonic: Callable[[], float] = time.monotonic
+        self._call = call
+        self._synced_at = -math.inf  # wall clock, which keeps running during a suspend
+
+    def now(self) -> float:
+        """Return the estimated cluster time as Unix time, without blocking."""
+        return self.monotonic() + self.offset
+
+    def sync(self, deadline: float, force: bool = False) -> None:
+        """Fetch the time unless that was done recently. Raises CounterError on failure."""
+        if force or abs(time.time() - self._synced_at) > CLOCK_SYNC_INTERVAL_S:
+            response = self._call(Request("GET", "/time"), deadline)
+            self.offset = response.json.get("time", time.time()) - time.monotonic()
+            self._synced_at = time.time()
+
+
+class Router:
+    """Sends each request to one node after another until it succeeds. Thread-safe.
+
+    Args:
+        urls: The seeds, that is, the servers that the user named.
+        options: Credentials and connection settings.
+        timeout: Seconds allowed for one attempt.
+        connect_deadline: Seconds to keep retrying while no node accepts a connection.
+        discover: Whether to use the seeds' peers as well.
+    """
+
+    def __init__(
+        self,
+        urls: Sequence[str],
+        options: ConnectionOptions,
+        timeout: float,
+        connect_deadline: float,
+        discover: bool,
+    ) -> None:
+        self.clock = ClusterClock(self.call)
+        self._options = options
+        self._timeout = timeout
+        self._connect_deadline = connect_deadline
+        self._discover = discover
+        self._discover_at = 0.0
+        seeds = [Node(url, options) for url in dict.fromkeys(urls)]
+        self._seeds = ProcessLocal(lambda: jitter.sample(seeds, len(seeds)))  # spreads load
+        self._members: Sequence[Node] = ()  # discovered; replaced but never mutated
+
+    def nodes(self, affinity: str = "") -> list[Node]:
+        """Return all nodes in the order in which to try them.
+
+        With an affinity, the order comes from rendezvous hashing (Thaler and Ravishankar,
+        1998). All clients then agree on it, and a failure moves only that node's counters.
+        """
+
+        def weight(node: Node) -> bytes:
+            return hashlib.sha256(f"{node.url} {affinity}".encode()).digest()
+
+        if affinity:
+            # Clients may have different seeds, but they all discover the same members.
+            nodes = sorted(self._members, key=weight) + sorted(self._seeds.get(), key=weight)
+        else:
+            nodes = [*self._seeds.get(), *self._members]
+        return sorted(dict.fromkeys(nodes), key=lambda node: node.failed_recently)
+
+    def close(self) -> None:
+        """Close all idle connections."""
+        for node in self.nodes():
+            node.close()
+
+    def call(self, request: Request, deadline: float) -> Response:
+        """Return the first successful response, backing off after each round of failures.
+
+        Raises:
+            CounterError: A node rejected the request, or the deadline passed.
+        """
+        give_up_connecting_at = time.monotonic() + self._connect_deadline
+        self._discover_if_due(deadline)
+        backoff = INITIAL_BACKOFF_S
+        failures: list[Response] = []
+        retry_at: dict[Node, float] = {}
+        while True:
+            nodes = self.nodes(request.affinity)
+            for node in nodes:
+                if not retry_at.get(node, 0) <= time.monotonic() < deadline:
+                    continue
+                response = node.send(request, self._attempt_timeout(deadline))
+                if response.outcome is Outcome.OK:
+                    return response
+                failures.append(response)
+                would_count_twice = response.outcome is Outcome.NOT_SAFE and not request.key
+                if response.outcome is Outcome.REJECTED or would_count_twice:
+                    raise to_error(request, failures)
+                retry_at[node] = time.monotonic() + response.retry_after
+                self._discover_at = 0.0  # the membership may have changed
+
+            now = time.monotonic()
+            pause = max(jitter.uniform(0, backoff), min(retry_at.values(), default=0) - now)
+            all_down = all(
+                last.outcome is Outcome.NOT_SENT for last in failures[-len(nodes) :]
+            )
+            if now + pause >= deadline or (all_down and now + pause >= give_up_connecting_at):
+                raise to_error(request, failures)
+            time.sleep(pause)
+            backoff = min(2 * backoff, MAX_BACKOFF_S)
+
+    def call_once(self, request: Request, deadline: float) -> Response:
+        """Like `call`, but generate a key so that the write is applied exactly once."""
+        try:
+            return self._call_in_session(request, deadline)
+        except Refused as error:
+            if error.type != "/problems/key-too-old":
+                raise
+        self.clock.sync(deadline, force=True)  # the key was new, so our clock is behind
+        return self._call_in_session(request, deadline)
+
+    def _call_in_session(self, request: Request, deadline: float) -> Response:
+        sessions = self.nodes(request.affinity)[0].sessions.get()
+        session = sessions.take()
+        now = self.clock.now()
+        key = session.key(now) if session else new_key(now)
+        try:
+            response = self.call(replace(request, key=key), deadline)
+        except Refused as error:
+            # Abandoning the session here would leak a record whenever a rate limit is hit.
+            if session and error.type not in KEY_PROBLEMS:
+                sessions.put(session.advance())
+                error.key = new_key(now)  # the rejected key is about to become stale
+            raise
+        replica = replica_of(response.json["id"])
+        session = (
+            session.advance() if session and session.home == replica else Session(replica)
+        )
+        response.node.sessions.get().put(session)
+        return response
+
+    def survey(self, deadline: float) -> list[Response]:
+        """Send `GET /peers` to every node. Raises CounterError if none responds."""
+        first = self.call(GET_PEERS, deadline)
+        nodes = list(dict.fromkeys([*self._seeds.get(), *self._list_members(first)]))
+        responses = []
+        for index, node in enumerate(nodes):
+            fair_share = (deadline - time.monotonic()) / (len(nodes) - index)
+            responses.append(node.probe(GET_PEERS, min(self._timeout, fair_share)))
+        return responses
+
+    def probe(self, url: str, request: Request) -> Response:
+        """Make one attempt at the node with this URL."""
+        with closing(Node(url, self._options)) as node:
+            return node.probe(request, self._timeout)
+
+    def _attempt_timeout(self, deadline: float) -> float:
+        return min(self._timeout, deadline - time.monotonic())
+
+    def _discover_if_due(self, deadline: float) -> None:
+        now = time.monotonic()
+        if not self._discover or now < self._discover_at:
+            return
+        source = self.nodes()[0]
+        if source.failed_recently:
+            return
+        self._discover_at = now + DISCOVERY_INTERVAL_S
+        # Leave most of the time to the request that is waiting.
+        deadline = now + min(self._timeout, (deadline - now) / 3)
+        response = source.send(GET_PEERS, self._attempt_timeout(deadline))
+        if response.outcome is Outcome.OK:
+            known = self.nodes()
+            members = self._list_members(response)
+            jitter.shuffle(members)
+            self._members = [
+                node for node in members if node in known or self._verify(node, deadline)
+            ]
+        elif source.failed_recently:
+            self._discover_at = 0.0  # the next call asks another node
+
+    def _list_members(self, response: Response) -> list[Node]:
+        """Return the members in a `GET /peers` response, unless the seeds cover them all."""
+        peers: list[Mapping[str, Any]] = response.json.get("peers", [])
+        seeds = {node.url: node for node in self._seeds.get()}
+        if len(peers) < len(seeds):
+            return []
+        known = {(node.url, node.id): node for node in self._members}
+        scheme = response.node.url.partition("://")[0]
+        members = []
+        for member in (response.json["self"], *peers):
+            url = f"{scheme}://{member['address']}"
+            if node := seeds.get(url) or known.get((url, member["id"])):
+                members.append(node)
+            elif member["address"] and member.get("state") != "lost":
+                members.append(Node(url, self._options, member["id"]))
+        return members
+
+    def _verify(self, node: Node, deadline: float) -> bool:
+        """Check that an advertised address leads to the same node from this host."""
+        response = node.probe(GET_PEERS, self._attempt_timeout(deadline))
+        return bool(response.json.get("self", {}).get("id") == node.id)
+
+
+def to_error(request: Request, failures: Sequence[Response]) -> CounterError:
+    """Summarize a request's failed attempts as the exception that tells the most about it."""
+    tries = tuple((failure.node.url, failure.detail) for failure in failures)
+    summary = "; ".join(f"{url}: {detail}" for url, detail in dict(tries).items())
+    by_outcome = {failure.outcome: failure for failure in failures}
+    by_problem = {failure.problem: failure for failure in failures}
+    error: CounterError
+    if response := by_outcome.get(Outcome.NOT_SAFE):
+        count = response.count()
+        error = NotSafeYet(
+            f"counted, but not yet safe: acks={count.acks} durable={count.durable}"
+        )
+        error.count = count
+    elif Outcome.UNKNOWN in by_outcome and request.method == "POST":
+        error = MayHaveCounted(f"possibly counted, but not acknowledged: {summary}")
+    elif response := by_outcome.get(Outcome.REJECTED) or by_problem.get("/problems/keys-full"):
+        error = _to_refused(response)
+    else:
+        error = Unreachable(f"no node accepted the request: {summary or 'deadline exceeded'}")
+    error.key = request.key
+    error.tries = tries
+    return error
+
+
+def _to_refused(response: Response) -> Refused:
+    message = f"{response.detail} (status {response.status})"
+    error: Refused
+    if response.problem == "/problems/out-of-bounds":
+        error = OutOfBounds(message)
+        error.count = response.count()
+    else:
+        error = Refused(message)
+    error.status = response.status
+    error.type = response.problem
+    error.detail = response.detail
+    error.retry_after = response.retry_after
+    return error

@@ -1,0 +1,72 @@
+"""Idempotency keys and sessions.
+
+Every node stores an ordinary key for at least an hour. A session is a numbered series of keys
+that occupies a single record, because at the session's home replica each request replaces the
+record of the previous one.
+
+Sending number N tells the cluster to cancel any lower number that another replica counted. A
+session may therefore advance only if its request was counted at home or not at all. In every
+other case it is abandoned, and its last key remains valid for retries.
+"""
+
+import secrets
+import threading
+import time
+from collections import deque
+from dataclasses import dataclass, field, replace
+
+MAX_IDLE_SESSIONS = 1024  # per node
+
+
+def new_key(now: float | None = None) -> str:
+    """Return a new idempotency key: a UUIDv7 (RFC 9562, section 5.7).
+
+    Nodes read the key's timestamp and reject a retry that arrives after the idempotency
+    window, when it could otherwise count twice.
+
+    Args:
+        now: The Unix time to embed. Defaults to the local clock.
+    """
+    millis = f"{int((time.time() if now is None else now) * 1000):012x}"
+    rest = secrets.token_hex(9)
+    return f"{millis[:8]}-{millis[8:]}-7{rest[:3]}-a{rest[3:6]}-{rest[6:]}"
+
+
+def replica_of(increment_id: str) -> str:
+    """Return the replica that counted an increment: the first three groups of its UUID."""
+    return increment_id[:18]
+
+
+@dataclass(frozen=True)
+class Session:
+    """A session, positioned at its next request."""
+
+    home: str
+    id: str = field(default_factory=lambda: secrets.token_hex(16))
+    number: int = 1
+
+    def key(self, now: float) -> str:
+        """Return the idempotency key for a request created at Unix time `now`."""
+        return f"session:{self.id}/{self.home}/{self.number}/{int(now)}"
+
+    def advance(self) -> "Session":
+        """Return the session positioned at the following request."""
+        return replace(self, number=self.number + 1)
+
+
+class SessionPool:
+    """The idle sessions of one node. A session has at most one request in flight."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()  # guards _idle
+        self._idle: deque[Session] = deque(maxlen=MAX_IDLE_SESSIONS)
+
+    def take(self) -> Session | None:
+        """Remove and return the most recently used session, or None if there is none."""
+        with self._lock:
+            return self._idle.pop() if self._idle else None
+
+    def put(self, session: Session) -> None:
+        """Make a session available for the next request."""
+        with self._lock:
+            self._idle.append(session)

@@ -1,0 +1,319 @@
+"""Retries, deadlines, sessions and discovery."""
+
+import pickle
+import re
+import socket
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from counter_client import (
+    CounterError,
+    MayHaveCounted,
+    NotSafeYet,
+    OutOfBounds,
+    Refused,
+    Unreachable,
+)
+from counter_client.node import Request
+from counter_client.testing import run_node
+from scripted_node import (
+    COUNTED,
+    CUT,
+    DEAD_NODE,
+    HANG,
+    ID,
+    TRICKLE,
+    response,
+)
+
+from tests.helpers import wait_until
+
+README = Path(__file__).parents[1] / "README.md"
+
+
+def html(status):
+    return response(status, content_type="text/html")
+
+
+# The README's failure table: {row: (actions, error, whether the next node is tried)}.
+FAILURES = {
+    "`202`": ([response(202, {"id": ID, "count": 7, "acks": 1})], NotSafeYet, True),
+    "`4xx`, `507`": (
+        [response(status) for status in (400, 401, 403, 404, 409, 413, 421, 422, 429, 507)],
+        Refused,
+        False,
+    ),
+    "`504` because peers are dead": (
+        [response(504, {"type": "/problems/peers-lost"})],
+        Refused,
+        False,
+    ),
+    "`408`, `503`": ([response(408), response(503)], Unreachable, True),
+    "`503` with a `Retry-After` beyond the deadline": (
+        [response(503, Retry_After=60)],
+        Unreachable,
+        True,
+    ),
+    "`503` because the key table is full": (
+        [response(503, {"type": "/problems/keys-full"}, Retry_After=60)],
+        Refused,
+        True,
+    ),
+    "any other `5xx`": (
+        [response(500), response(502), response(504), response(505)],
+        MayHaveCounted,
+        True,
+    ),
+    "a proxy's error page": ([html(502), html(503), html(200)], MayHaveCounted, True),
+    "no connection": ([None], Unreachable, True),
+    "no complete response within `timeout`": ([HANG, TRICKLE], MayHaveCounted, True),
+    "connection reset": (
+        [CUT, COUNTED[:60], b"\x00\x01\r\n\r\n"],
+        MayHaveCounted,
+        True,
+    ),
+}
+CASES = [
+    pytest.param(action, error, is_retried, id=f"{row}-{number}")
+    for row, (actions, error, is_retried) in FAILURES.items()
+    for number, action in enumerate(actions)
+]
+
+
+@pytest.fixture
+def start_failing(script):
+    """A factory for nodes that always fail in the same way."""
+
+    def start_failing(action):
+        if action is None:
+            return DEAD_NODE
+        if isinstance(action, bytes) and not action.endswith(b"}"):
+            return script(action.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
+        return script(action)
+
+    return start_failing
+
+
+def choose_timeout(action):
+    return 1.0 if action in (HANG, TRICKLE) else 20.0
+
+
+@pytest.mark.parametrize("action, error, is_retried", CASES)
+def test_error_says_whether_the_write_was_counted(
+    start_failing, connect, one_round, action, error, is_retried
+):
+    counters = connect(start_failing(action), timeout=choose_timeout(action))
+    with pytest.raises(error) as caught:
+        counters.increment("x", key="order-1")
+    assert type(caught.value) is error
+    assert caught.value.key == "order-1"
+    assert caught.value.tries
+
+
+@pytest.mark.parametrize("action, error, is_retried", CASES)
+def test_failover_resends_the_same_request_and_key(
+    start_failing, script, connect, action, error, is_retried
+):
+    failing = start_failing(action)
+    working = script(COUNTED)
+    counters = connect(failing, working, timeout=choose_timeout(action))
+    if not is_retried:
+        with pytest.raises(error):
+            counters.increment("x")
+        assert working.requests == []
+        return
+    assert counters.increment("x") == 7
+    if action is not None:
+        line, headers, body = working.requests[0]
+        first_line, first_headers, first_body = failing.requests[0]
+        assert (line, body) == (first_line, first_body)
+        assert headers["Idempotency-Key"] == first_headers["Idempotency-Key"]
+
+
+def test_readme_documents_every_failure():
+    text = README.read_text()
+    rows = dict(re.findall(r"^\| (.+?) \| .*?`(\w+)` \|$", text, re.MULTILINE))
+    assert {row: rows.get(row) for row in FAILURES} == {
+        row: error.__name__ for row, (_, error, _) in FAILURES.items()
+    }
+
+
+def test_failed_node_is_tried_last(script, connect):
+    failing = script(response(500), COUNTED)
+    working = script(COUNTED)
+    counters = connect(failing, working)
+    for _ in range(3):
+        counters.increment("x")
+    assert len(failing.requests) == 1
+    assert len(working.requests) == 3
+
+
+def test_retry_after_is_obeyed_within_the_deadline(script, connect):
+    node = script(response(503, Retry_After=1), COUNTED)
+    started_at = time.monotonic()
+    assert connect(node).increment("x") == 7
+    assert time.monotonic() - started_at >= 1
+    assert len(node.requests) == 2
+
+
+def test_keyless_write_is_not_retried_once_counted(script, connect):
+    node = script(response(202, {"id": ID, "count": 7, "acks": 1}), COUNTED)
+    with pytest.raises(NotSafeYet):
+        connect(node).increment("x", key="", acks=2)
+
+
+def test_rejection_after_a_lost_response_is_ambiguous(script, connect):
+    """The second node cannot know whether the first one applied the request."""
+    lost = script(CUT)
+    counters = connect(lost, script(response(507)))
+    with pytest.raises(MayHaveCounted):
+        counters.increment("x")
+
+
+def test_error_details_survive_pickling(script, connect):
+    problem = {"type": "/problems/key-reused", "detail": "another counter"}
+    counters = connect(script(response(422, problem)))
+    with pytest.raises(Refused, match="another counter") as caught:
+        counters.increment("x")
+    error = pickle.loads(pickle.dumps(caught.value))  # as task queues do
+    assert (error.status, error.type, error.detail) == (
+        422,
+        "/problems/key-reused",
+        "another counter",
+    )
+
+
+def test_chunked_response(script, connect):
+    """A proxy may re-frame responses."""
+    body = COUNTED.partition(b"\r\n\r\n")[2]
+    head = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked"
+    chunks = b"5;a=b\r\n%s\r\n%x\r\n%s\r\n0\r\nTrailer: x\r\n\r\n" % (
+        body[:5],
+        len(body) - 5,
+        body[5:],
+    )
+    counters = connect(script(head + b"\r\n\r\n" + chunks))
+    assert [counters.increment("x"), counters.increment("x")] == [7, 7]
+
+
+def test_connect_deadline_cuts_retries_short(connect):
+    with pytest.raises(Unreachable) as caught:
+        connect(DEAD_NODE, deadline=1e6, connect_deadline=0).increment()
+    assert len(caught.value.tries) == 1
+
+
+def test_deadline_covers_dns(connect, monkeypatch):
+    released = threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: released.wait())
+    with pytest.raises(Unreachable, match="timed out resolving box1"):
+        connect("http://box1", deadline=0.5).increment()
+    released.set()
+
+
+def test_deadline_covers_discovery(script, connect):
+    node = script(HANG, COUNTED)
+    assert connect(node, discover=True, timeout=1e6, deadline=3).increment() == 7
+
+
+def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(script, connect):
+    [node] = connect(script(HANG))._router.nodes()
+    node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
+    assert not node.failed_recently
+
+
+def test_closed_connection_is_replaced_silently(script, connect, caplog):
+    node = script(COUNTED)
+    counters = connect(node)
+    counters.increment()
+    node.disconnect()
+    assert counters.increment() == 7
+    assert caplog.records == []
+
+
+def test_timeout_discards_all_idle_connections(script, connect):
+    release = threading.Event()
+    node = script(release, COUNTED, HANG, COUNTED)
+    counters = connect(node)
+    with ThreadPoolExecutor() as pool:  # overlapping requests open two connections
+        pool.submit(counters.count)
+        wait_until(lambda: node.requests)
+        counters.count()
+        release.set()
+    with pytest.raises(Unreachable):
+        counters.count(deadline=0.5)
+    counters.count()
+    assert node.disconnect() == 3
+
+
+@pytest.mark.parametrize(
+    "action, continues",
+    [
+        (COUNTED, True),
+        (response(409, {"type": "/problems/out-of-bounds"}), True),
+        (response(200, {"id": ID.replace("3f0c", "4f0c")}), False),
+        (response(202, {"id": ID}), False),
+        (response(409, {"type": "/problems/session-stale"}), False),
+        (CUT, False),
+    ],
+    ids=["at home", "rejected", "elsewhere", "not safe", "stale", "no response"],
+)
+def test_session_continues_only_without_doubt(script, connect, one_round, action, continues):
+    node = script(COUNTED, action, COUNTED)
+    counters = connect(node)
+    counters.increment()
+    try:
+        counters.increment()
+    except CounterError as error:
+        assert (error.key != node.keys[1]) == continues  # callers never get a stale key
+    counters.increment()
+    session, home, number, _ = node.keys[1].split("/")
+    assert (home, number) == (ID[:18], "1")
+    assert node.keys[2].startswith(f"{session}/{home}/2/") == continues
+
+
+def test_sessions_keep_the_key_table_small(connect):
+    with run_node("--max-idempotency-keys", "10") as url:
+        counters = connect(url)
+        with counters.buffer() as buffer:
+            for _ in range(30):
+                counters.increment("orders")
+                with pytest.raises(OutOfBounds):
+                    counters.increment("orders", max=0)
+                buffer.add("views")
+                assert buffer.flush(20)
+        assert dict(counters.counts()) == {"orders": 30, "views": 30}
+
+
+def test_clients_with_different_seeds_agree_on_a_counters_node(shared_cluster, connect):
+    aliases = [url.replace("127.0.0.1", "localhost") for url in shared_cluster]
+    clients = [connect(url, discover=True) for url in aliases]
+    choices = [
+        [client.increment(f"hashed/{number}", max=3).node for number in range(50)]
+        for client in clients
+    ]
+    assert choices[0] == choices[1] == choices[2]
+    assert set(choices[0]) == set(shared_cluster)
+
+
+def advertise(url, node_id):
+    """Return a `GET /peers` response that lists one live peer."""
+    peer = {"id": node_id, "address": url.removeprefix("http://"), "state": "active"}
+    return response(200, {"self": {"id": "seed", "address": ""}, "peers": [peer]})
+
+
+def test_failover_to_a_discovered_node(shared_node, script, connect):
+    node_id = connect(shared_node).peers().nodes[shared_node]["self"]["id"]
+    seed = script(advertise(shared_node, node_id), CUT)
+    assert connect(seed, discover=True).increment("discovered").node == shared_node
+
+
+def test_advertised_address_that_leads_to_another_cluster_is_ignored(
+    shared_node, script, connect, one_round
+):
+    seed = script(advertise(shared_node, "another-node"), response(503))
+    with pytest.raises(Unreachable):
+        connect(seed, discover=True).increment("stranger")
+    assert connect(shared_node).count("stranger") == 0

@@ -1,0 +1,123 @@
+"""The storage backend for the `limits` package."""
+
+import asyncio
+import random
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import limits.aio.strategies
+import pytest
+from counter_client import MayHaveCounted, Unreachable
+from counter_client.limits import CounterStorage
+from counter_client.testing import FakeCounters
+from limits import parse
+from limits.storage import storage_from_string
+from limits.strategies import STRATEGIES
+from scripted_node import DEAD_NODE, GENEROUS_TIMEOUTS, HANG
+
+from tests.helpers import wait_until
+
+FIVE_A_YEAR = parse("5/year")
+each_strategy = pytest.mark.parametrize("strategy", ["fixed-window", "sliding-window-counter"])
+
+
+def to_uri(*urls):
+    return "counter://" + ",".join(str(url).removeprefix("http://") for url in urls)
+
+
+def open_storage(*urls, **options):
+    return storage_from_string(to_uri(*urls), **GENEROUS_TIMEOUTS, **options)
+
+
+@each_strategy
+def test_concurrent_workers_admit_exactly_the_limit(shared_cluster, strategy):
+    def work(_):
+        limiter = STRATEGIES[strategy](open_storage(*random.sample(shared_cluster, 3)))
+        return sum(limiter.hit(FIVE_A_YEAR, strategy) for _ in range(5))
+
+    with ThreadPoolExecutor(8) as pool:
+        assert sum(pool.map(work, range(8))) == 5
+
+
+@each_strategy
+def test_async_interface(shared_node, strategy):
+    uri = f"async+{to_uri(shared_node)}"
+    storage = storage_from_string(uri, key_prefix=f"async-{strategy}", **GENEROUS_TIMEOUTS)
+    limiter = limits.aio.strategies.STRATEGIES[strategy](storage)
+
+    async def main():
+        assert await storage.check()
+        assert sum(await asyncio.gather(*(limiter.hit(FIVE_A_YEAR) for _ in range(8)))) == 5
+        assert (await limiter.get_window_stats(FIVE_A_YEAR)).remaining == 0
+        await limiter.clear(FIVE_A_YEAR)
+        assert await limiter.hit(FIVE_A_YEAR, cost=5)
+        assert await storage.reset() == 1
+
+    asyncio.run(main())
+
+
+def test_sliding_window_weights_and_clears_the_previous_window():
+    now = 6000
+    storage = CounterStorage("counter://")
+    storage.counters = FakeCounters(lambda: now)
+    limiter, limit = STRATEGIES["sliding-window-counter"](storage), parse("8/minute")
+    assert limiter.hit(limit, cost=8)
+    now += 75
+    assert [limiter.hit(limit) for _ in range(3)] == [True, True, False]
+    limiter.clear(limit)
+    assert limiter.hit(limit, cost=8)
+
+
+def test_refused_connection_is_not_retried():
+    with pytest.raises(Unreachable) as caught:
+        open_storage(DEAD_NODE).get(FIVE_A_YEAR.key_for())
+    assert len(caught.value.tries) == 1
+
+
+def test_timeout_opens_the_circuit_breaker(script):
+    storage = CounterStorage(to_uri(script(HANG)), discover=False, deadline=0.5)
+    with pytest.raises(MayHaveCounted):
+        storage.incr(FIVE_A_YEAR.key_for(), 1)
+    with pytest.raises(Unreachable, match="not sent"):
+        storage.incr(FIVE_A_YEAR.key_for(), 1)
+
+
+@pytest.fixture
+def redis_storage(tmp_path):
+    path = tmp_path / "socket"
+    command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_until(path.exists)
+            yield storage_from_string(f"redis+unix://{path}")
+        finally:
+            server.kill()
+
+
+@pytest.mark.heavy
+@each_strategy
+def test_random_operations_match_redis(shared_cluster, redis_storage, strategy):
+    """The periods are long because Redis aligns windows to the first hit, not to the clock."""
+    ours = STRATEGIES[strategy](open_storage(*shared_cluster, key_prefix=strategy))
+    theirs = STRATEGIES[strategy](redis_storage)
+    rules = [parse(rule) for rule in ("0/year", "1/month", "5/year", "20 per 3 months")]
+    visitors = ["a", "a/b", "a:b", "::1", "ü@example.org", "..", "", "x" * 300]
+    rng = random.Random(0)
+    for _ in range(3000):
+        limit = rng.choice(rules), rng.choice(visitors)
+        cost = rng.choice([0, 1, 1, 1, 2, 7])
+        match rng.choices(["hit", "test", "clear", "reset"], [300, 100, 30, 1]):
+            case ["hit"]:
+                assert ours.hit(*limit, cost=cost) == theirs.hit(*limit, cost=cost)
+            case ["test"]:
+                assert ours.test(*limit, cost=cost) == theirs.test(*limit, cost=cost)
+            case ["clear"]:
+                ours.clear(*limit)
+                theirs.clear(*limit)
+            case ["reset"]:
+                ours.storage.reset()
+                theirs.storage.reset()
+        assert (
+            ours.get_window_stats(*limit).remaining
+            == theirs.get_window_stats(*limit).remaining
+        )
