@@ -4,6 +4,7 @@ A client can wait until several nodes have applied its increment (?acks=2) or un
 disk (?durable=true). If the wait times out, the status is 202, and the increment still counts.
 """
 
+import math
 import re
 import time
 from collections.abc import Iterable
@@ -24,7 +25,8 @@ from counter.crdt.errors import (
 )
 from counter.crdt.identifiers import format_increment_id
 from counter.crdt.store import IncrementResult
-from counter.http.protocol import HttpError, Response, stopping
+from counter.crdt.windows import parse_series
+from counter.http.protocol import Headers, HttpError, Response, stopping
 
 MAX_ACKS = 999_999
 JOIN_WAIT_S = 1.0  # a new node needs a moment to learn the cluster time
@@ -59,11 +61,21 @@ def increment(request: Request) -> Response:
         wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
 
-    if amount == 0:  # the client only asks whether the counter is within the bounds
-        value = app.counter.value(name, app.now())
-        bounds.check(value, amount)
-        return json_response({"name": name, "count": value})
-    result = app.counter.increment(name, amount, app.now(), key, bounds)
+    now = at = app.now()
+    if "at" in request.query:
+        at = parameters.parse_event_time(request.query["at"], [name], now)
+    try:
+        if amount == 0:  # the client only asks whether the counter is within the bounds
+            value = app.counter.value(name, at)
+            bounds.check(value, amount)
+            return json_response({"name": name, "count": value})
+        result = app.counter.increment(name, amount, now, key, bounds, at=at)
+    except OutOfBounds as error:
+        detail = "the new count would be below min or above max"
+        headers = _retry_after(name, at, now)
+        raise HttpError(
+            409, detail, headers, cause="out-of-bounds", count=error.value
+        ) from None
     return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
 
 
@@ -74,7 +86,10 @@ def increment_many(request: Request) -> Response:
     wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, amounts)
 
-    result = app.counter.increment_many(amounts, app.now(), key)
+    now = at = app.now()
+    if "at" in request.query:
+        at = parameters.parse_event_time(request.query["at"], amounts, now)
+    result = app.counter.increment_many(amounts, now, key, at=at)
     return _acknowledge(app, result, wait, {"counts": result.values})
 
 
@@ -100,15 +115,18 @@ def show_increment(request: Request) -> Response:
     return json_response({"id": format_increment_id(dot), "applied": True})
 
 
+def show_time(request: Request) -> Response:
+    """GET /time: return the cluster time, for clients that timestamp their increments."""
+    _require_cluster_time(request.app)
+    return json_response({"time": round(request.app.now(), 3)})
+
+
 def to_http_error(error: NotCounted) -> HttpError:
     """Translate the store's reason for rejecting a write."""
     match error:
         case KeyReused():
             detail = "this idempotency key was already used for a different request"
             return HttpError(422, detail, cause="key-reused")
-        case OutOfBounds():
-            detail = "the new count would be below min or above max"
-            return HttpError(409, detail, cause="out-of-bounds", count=error.value)
         case TooManyCounters():
             detail = "this node cannot create another counter (--max-counters)"
             return HttpError(507, detail, cause="counters-full")
@@ -119,6 +137,15 @@ def to_http_error(error: NotCounted) -> HttpError:
             detail = "that window has already expired on this node; use another node"
             return HttpError(503, detail, cause="window-ended")
     return stopping()
+
+
+def _retry_after(name: str, at: float, now: float) -> Headers:
+    """Return a Retry-After header for the end of the window at `at`, if that lies ahead."""
+    if "@" not in name:
+        return ()
+    series = parse_series(name)
+    seconds = math.ceil(series.start_of(series.index_at(at) + 1) - now)
+    return (("Retry-After", str(seconds)),) if seconds > 0 else ()
 
 
 def _admit_write(request: Request, names: Iterable[str]) -> str | None:

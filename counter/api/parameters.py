@@ -3,22 +3,32 @@
 Invalid input raises HttpError with status 400 and a message that says what to send instead.
 """
 
+import contextlib
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
 from functools import lru_cache
 from typing import Any
 
 from counter.crdt.bounds import NO_BOUNDS, Bounds
 from counter.crdt.identifiers import Dot, parse_increment_id
 from counter.crdt.validation import MAX_AMOUNT, MAX_BATCH, MAX_KEY
-from counter.crdt.windows import CONTROL_CHARACTERS, MAX_NAME, is_plain_name, parse_series
+from counter.crdt.windows import (
+    CONTROL_CHARACTERS,
+    MAX_NAME,
+    expiry_time,
+    is_plain_name,
+    parse_series,
+    resolve_name,
+)
 from counter.http.protocol import HttpError, parse_query
 
 Query = Mapping[str, str]  # decoded query parameters
 
 DEFAULT_TIMEOUT_S = 5.0
 MAX_TIMEOUT_S = 60.0
+MAX_CLOCK_LEAD_S = 60  # how far a client's clock may be ahead of the cluster
 MAX_COUNTS = 1000  # counters per page
 DEFAULT_NAME = "default"  # the counter for paths without a name
 
@@ -27,6 +37,9 @@ INVALID_AMOUNT = "{!r:.50} is not an integer from -(2**53-1) to 2**53-1"
 AMOUNT = re.compile(r"-?(0|[1-9][0-9]{0,18})\Z", re.ASCII)
 POSITIVE_INTEGER = re.compile(r"[1-9][0-9]{0,5}\Z", re.ASCII)
 SECONDS = re.compile(r"[0-9]{1,5}(\.[0-9]{1,9})?\Z", re.ASCII)
+UNIX_TIME = re.compile(r"([0-9]{1,19})(?:\.[0-9]{1,9})?")
+# An unescaped "+" in a query string arrives as a space.
+RFC_3339 = re.compile(r"([0-9-]{10}T[0-9:]{8})(?:\.[0-9]{1,9})?(Z|[-+ ][0-9:]{5})")
 PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME}}}")
 KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY}}})\1\Z')  # optionally quoted
 
@@ -214,3 +227,36 @@ def parse_timeout(query: Query, allowed_with: Sequence[str]) -> float:
             400, f"timeout must be a number of seconds from 0 to {MAX_TIMEOUT_S:.0f}"
         )
     return float(text)
+
+
+# Event times.
+
+
+def parse_event_time(text: str, names: Iterable[str], now: float) -> float:
+    """Parse `at` for an increment of `names`, and return it as Unix time in whole seconds.
+
+    Raises:
+        HttpError: The time is malformed, in the future, or in a window that has expired.
+    """
+    at = _parse_time(text)
+    series = [name for name in names if "@" in name]
+    if not series:
+        raise HttpError(400, "at requires a windowed counter, such as NAME@1d")
+    if at > now + MAX_CLOCK_LEAD_S:
+        detail = f"at is {at - now:,.0f} s in the future; the maximum is {MAX_CLOCK_LEAD_S} s"
+        raise HttpError(400, detail, cause="time-in-future")
+    for name in series:
+        if at < 0 or expiry_time(resolve_name(name, at)) <= now:
+            detail = f"{name} no longer retains the window at that time"
+            raise HttpError(400, detail, cause="window-expired")
+    return at
+
+
+def _parse_time(text: str) -> float:
+    if match := UNIX_TIME.fullmatch(text):
+        return float(match[1])
+    if match := RFC_3339.fullmatch(text.upper()):
+        offset = match[2].replace("Z", "+00:00").replace(" ", "+")
+        with contextlib.suppress(ValueError):
+            return datetime.fromisoformat(match[1] + offset).timestamp()
+    raise HttpError(400, "at must be Unix time in seconds or like 2026-12-31T23:59:00Z")

@@ -42,17 +42,18 @@ INTERNAL_PATHS = {channel.PATH}
 INTERNAL_ROUTE = Route(internal.receive_message, max_body_bytes=messages.MAX_BODY_BYTES)
 
 PATHS: dict[str, dict[str, Route]] = {
-    "/increment": {"POST": Route(increments.increment, ("amount", "min", "max", *WAIT))},
+    "/increment": {"POST": Route(increments.increment, ("amount", "min", "max", "at", *WAIT))},
     "/reset": {"POST": Route(increments.reset, ("to", *WAIT))},
     "/count": {
         "GET": Route(counts.read_count, ("after", "fresh", "last", "timeout")),
         "DELETE": Route(increments.reset, WAIT),
     },
     "/watch": {"GET": Route(counts.watch)},
-    "/increments": {"POST": Route(increments.increment_many, WAIT)},
+    "/increments": {"POST": Route(increments.increment_many, ("at", *WAIT))},
     INCREMENT_PATH: {"GET": Route(increments.show_increment)},
     "/counts": {"GET": Route(counts.list_counts, ("prefix", "start", "limit", "order"))},
     "/history": {"GET": Route(counts.read_history)},
+    "/time": {"GET": Route(increments.show_time)},
     "/peers": {"GET": Route(status.show_peers, ("count",))},
     FORGET_PATH: {"POST": Route(status.forget_peer)},
     "/healthz": {"GET": Route(status.check_health)},
@@ -113,6 +114,11 @@ def _dispatch(
     """Authenticate and validate a request, and only then read its body and handle it."""
     if connection.slot.is_overflow and path not in ESSENTIAL_PATHS:
         raise overloaded()
+    if (
+        "counter-node" in head.headers
+        and head.headers["counter-node"] != app.cluster.members.own.id
+    ):
+        raise HttpError(503, "a different node now has this address", cause="wrong-node")
     grant = FULL_ACCESS
     if app.config.token_file and path not in PATHS_WITHOUT_TOKEN and head.method != "OPTIONS":
         grant = app.tokens.require_grant(head.headers)

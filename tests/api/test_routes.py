@@ -120,3 +120,9 @@ def test_peers_and_health_checks_are_served_when_clients_take_all_connections(st
     assert peer.post("/increment?acks=2").json()["acks"] == 2
     for watcher in watchers:
         watcher.close()
+
+
+def test_request_meant_for_another_node_is_not_counted(node):
+    own_id = node.get("/peers").json()["self"]["id"]
+    assert node.post("/increment", headers={"Counter-Node": "other"}).status_code == 503
+    assert node.post("/increment", headers={"Counter-Node": own_id}).json()["count"] == 1
