@@ -122,7 +122,7 @@ def test_read_waits_for_the_latest_write_at_each_replica(script, connect):
     for _ in range(3):
         counters.increment("x")
     assert counters.count("x", after="from-another-process") == 3
-    assert f"after={other}%2C{late}%2Cfrom-another-process&" in node.requests[-1][0]
+    assert f"after={late}%2C{other}%2Cfrom-another-process&" in node.requests[-1][0]
 
 
 def test_lost_write_fails_only_one_read(script, connect, one_round):

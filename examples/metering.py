@@ -1,0 +1,44 @@
+"""Meter monthly usage from an RQ job queue whose jobs may run late or twice.
+
+    pip install ./client rq
+    python counter_server.py &
+    redis-server --save '' &
+    python examples/metering.py
+
+Set COUNTER_SERVERS and REDIS_URL to use servers other than those on localhost.
+"""
+
+import os
+from datetime import datetime, timedelta, timezone
+
+from counter_client import Counters, new_key
+from redis import Redis
+from rq import Queue, Retry, Worker
+
+counters = Counters()
+
+
+def record_usage(event_id: str, customer: str, tokens: int, happened_at: datetime) -> None:
+    """The job. `at` selects the month, and `key` deduplicates redeliveries for an hour."""
+    counters.increment(f"tokens/{customer}@1mo:24", tokens, at=happened_at, key=event_id)
+
+
+def main() -> None:
+    now = datetime.now(timezone.utc)
+    last_month = now.replace(day=1) - timedelta(days=1)
+    usage = (new_key(), "acme", 1200, now)
+    late_usage = (new_key(), "acme", 900, last_month)
+    refund = (new_key(), "acme", -200, last_month)
+
+    redis = Redis.from_url(os.environ.get("REDIS_URL", "redis://localhost"))
+    queue = Queue("metering", connection=redis)
+    for event in (usage, usage, late_usage, refund):  # the first is delivered twice
+        queue.enqueue("metering.record_usage", *event, retry=Retry(max=3))
+    Worker([queue], connection=redis).work(burst=True, logging_level="WARNING")
+
+    for month, tokens in counters.windows("tokens/acme@1mo:24", last=2):
+        print(f"{month:%B %Y}: {tokens:,} tokens")
+
+
+if __name__ == "__main__":
+    main()

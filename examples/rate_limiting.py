@@ -1,0 +1,43 @@
+"""Limit each visitor of a FastAPI application to five requests a minute, across all workers.
+
+    pip install './client[limits]' fastapi uvicorn
+    python counter_server.py &
+    uvicorn --app-dir examples rate_limiting:app --workers 2 &
+    curl -i 'localhost:8000/?request=[1-6]'
+
+Set COUNTER_SERVERS to use nodes other than localhost:8080.
+"""
+
+import logging
+import math
+import time
+
+from counter_client import CounterError
+from counter_client.limits import AsyncCounterStorage
+from fastapi import Depends, FastAPI, HTTPException, Request
+from limits import parse
+from limits.aio.strategies import FixedWindowRateLimiter
+
+LIMIT = parse("5/minute")
+limiter = FixedWindowRateLimiter(AsyncCounterStorage("async+counter://"))
+
+
+async def enforce_limit(request: Request) -> None:
+    visitor = request.client.host if request.client else "unknown"
+    try:
+        if await limiter.hit(LIMIT, visitor):
+            return
+        window = await limiter.get_window_stats(LIMIT, visitor)
+    except CounterError as error:
+        logging.warning("rate limiter unavailable, admitting the request: %s", error)
+        return
+    retry_after = max(1, math.ceil(window.reset_time - time.time()))
+    raise HTTPException(429, f"limited to {LIMIT}", {"Retry-After": str(retry_after)})
+
+
+app = FastAPI(dependencies=[Depends(enforce_limit)])
+
+
+@app.get("/")
+async def index() -> dict[str, str]:
+    return {"message": "Hello!"}
