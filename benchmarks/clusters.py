@@ -1,54 +1,63 @@
-"""Simulate clusters on a virtual clock, and measure how fast their nodes learn the news.
+"""Measure gossip in simulated clusters, and print a Markdown table.
 
-    .venv/bin/python benchmarks/clusters.py [SIZE...]
+    python benchmarks/clusters.py [SIZE...]
 
-The nodes are real.  The network is the one of the tests, where a message takes about 10 ms.
-So the figures do not depend on the machine.
+The nodes run the real code with default options. The network is virtual, with a one-way
+latency of about 10 ms, so the results do not depend on the machine.
 """
 
 import sys
+from math import inf
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
-sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from tests.simulation.network import Network
+from tests.simulation.network import Network, simulated_network
 
 SIZES = [3, 24, 100]
 TIMEOUT_S = 300.0
 IDLE_S = 30.0
-LINE = "{:>6}{:>10}{:>15}{:>15}{:>18}"
+COLUMNS = [
+    "nodes",
+    "join (s)",
+    "converge (s)",
+    "detect a crash (s)",
+    "detect a hang (s)",
+    "idle traffic per node (bytes/s)",
+]
 
 
-def measure(size: int) -> None:
-    """Print a line about a cluster with `size` nodes."""
-    network = Network(seed=size)
+def measure(network: Network, size: int) -> list[str]:
+    """Return one row of the table. Each time is until the last node knows."""
     addresses = [f"10.0.0.{number}:8080" for number in range(size)]
-    for address in addresses:
-        network.start(address, seeds=addresses[:1])
-    joined_s = network.run(TIMEOUT_S, until=network.is_well)
+    nodes = [network.start(address, seeds=addresses[:1]) for address in addresses]
+    join_s = network.run(TIMEOUT_S, until=network.is_healthy)
 
-    network.run(IDLE_S)  # until nobody repeats the news about these nodes
+    network.run(IDLE_S + size)  # every pair of nodes exchanges acks once before going quiet
     network.bytes = 0
     network.run(IDLE_S)
-    bytes_per_second = network.bytes / size / IDLE_S
+    idle_rate = network.bytes / size / IDLE_S
 
-    network.nodes[addresses[1]].increment()
-    counted_s = network.run(TIMEOUT_S, until=network.agrees)
+    nodes[0].increment()
+    converge_s = network.run(TIMEOUT_S, until=network.counts_agree, step_s=0.01)
 
-    network.kill(addresses[2])
-    ended_s = network.run(TIMEOUT_S, until=network.knows_itself)
+    network.kill(nodes.pop().address)
+    crash_s = network.run(TIMEOUT_S, until=network.members_agree)
 
-    times = [f"{seconds:.2f} s" for seconds in (joined_s, counted_s, ended_s)]
-    print(LINE.format(size, *times, f"{bytes_per_second:,.0f} bytes/s"), flush=True)
+    nodes.pop().paused_until = inf
+    hang_s = network.run(
+        TIMEOUT_S, until=lambda: all(len(node.membership.dead()) == 2 for node in nodes)
+    )
+    times = [f"{seconds:.2f}" for seconds in (join_s, converge_s, crash_s, hang_s)]
+    return [str(size), *times, f"{idle_rate:,.0f}"]
 
 
 def main() -> None:
-    sizes = [int(argument) for argument in sys.argv[1:]]
-    print("Time until all nodes know each other, an increment, and that a process was killed:")
-    print(LINE.format("nodes", "members", "an increment", "a killed node", "idle, each sends"))
-    for size in sizes or SIZES:
-        measure(size)
+    print("|", " | ".join(COLUMNS), "|")
+    print("|" + "---:|" * len(COLUMNS))
+    for size in map(int, sys.argv[1:] or SIZES):
+        with simulated_network(seed=size) as network:
+            print("|", " | ".join(measure(network, size)), "|", flush=True)
 
 
 if __name__ == "__main__":

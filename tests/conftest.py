@@ -33,7 +33,7 @@ def cluster(start_node):
     nodes = [start_node()]
     for _ in range(2):
         nodes.append(start_node(peers=(nodes[-1].address,)))
-    wait_until(lambda: all(len(node.node.members.active()) == 2 for node in nodes))
+    wait_until(lambda: all(len(node.node.membership.active()) == 2 for node in nodes))
     wait_until(lambda: all(node.get("/readyz").ok for node in nodes))
     return nodes
 
@@ -57,6 +57,12 @@ def start_process():
 def requests_wait_longer(monkeypatch):
     """Let requests such as ?acks=2 wait as long as wait_until(), for slow machines."""
     monkeypatch.setattr("counter.api.parameters.DEFAULT_TIMEOUT_S", DEADLINE_S)
+
+
+@pytest.fixture(autouse=True)
+def no_discovery_grace(monkeypatch):
+    """Spare each test's first reset or bounded increment the wait for peers to turn up."""
+    monkeypatch.setattr("counter.cluster.joining.DISCOVERY_GRACE_S", 0.0)
 
 
 @pytest.fixture(autouse=True)

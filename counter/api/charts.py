@@ -1,7 +1,8 @@
 """The values of the counters in the last hour, for the charts on the page."""
 
-from counter.cluster.view import Cluster
+from counter.cluster.joining import Readiness
 from counter.crdt.store import CounterStore
+from counter.runtime.config import Clock
 
 STEP_S = 10  # between two values
 MAX_VALUES = 360  # of a counter
@@ -16,17 +17,18 @@ class ChartValues:
     windows, because windows end.
     """
 
-    def __init__(self, counter: CounterStore, cluster: Cluster) -> None:
+    def __init__(self, counter: CounterStore, clock: Clock, readiness: Readiness) -> None:
         self.values: dict[str, tuple[int, ...]] = {}
         self._counter = counter
-        self._cluster = cluster
+        self._clock = clock
+        self._readiness = readiness
         self._step = 0  # the index of the latest step since 1970
         self._latest: dict[str, int] = {}  # the values of all counters at that time
 
     def sweep(self) -> None:
         """Add the present values if it is time.  Call this about once in a second."""
-        step = int(self._cluster.time.now() // STEP_S)
-        if step == self._step or self._cluster.joining.waits_for:
+        step = int(self._clock() // STEP_S)
+        if step == self._step or self._readiness.is_joining:
             return  # the counts that a new node receives are no changes
         self._step = step
         latest = self._counter.values()

@@ -31,8 +31,9 @@ def read_count(request: Request) -> Response:
         wait_for_increments(app, after, timeout_s)
     asked = {}
     if fresh != "false":
-        asked["nodes"] = ask_all_nodes(app, timeout_s, without_lost=fresh == "active")
-    return json_response(describe_counter(app, name, last) | asked)
+        asked["nodes"] = pull_from_peers(app, timeout_s, ignore_dead=fresh == "active")
+    joining = _joining_flag(app)  # first, since the node may catch up right after the read
+    return json_response(describe_counter(app, name, last) | asked | joining)
 
 
 def wait_for_increments(app: AppContext, dots: list[Dot], timeout_s: float) -> None:
@@ -42,7 +43,7 @@ def wait_for_increments(app: AppContext, dots: list[Dot], timeout_s: float) -> N
         raise _timeout_error(app, detail, cause="not-arrived")
 
 
-def ask_all_nodes(app: AppContext, timeout_s: float, without_lost: bool) -> int:
+def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int:
     """Pull the latest increments from every peer.
 
     Returns:
@@ -51,20 +52,25 @@ def ask_all_nodes(app: AppContext, timeout_s: float, without_lost: bool) -> int:
     Raises:
         HttpError: A peer is unreachable, or this node is still joining.
     """
-    if app.cluster.joining.waits_for:
+    if app.readiness.is_joining:
         detail = "this node has not joined yet, so it does not know all nodes"
         raise HttpError(503, detail, cause="not-ready")
-    answers = app.cluster.ask_all(timeout_s, without_lost)
-    if answers.lost:
-        addresses = ", ".join(answers.lost[:MAX_ADDRESSES])
+    outcome = app.replicator.pull_from_all(timeout_s, ignore_dead=ignore_dead)
+    if outcome.dead:
+        addresses = ", ".join(outcome.dead[:MAX_ADDRESSES])
         detail = f"peers are lost, such as {addresses}; fresh=active reads without them"
         raise _timeout_error(app, detail, cause="peers-lost")
-    if answers.late:
-        addresses = ", ".join(answers.late[:MAX_ADDRESSES])
+    if outcome.timed_out:
+        addresses = ", ".join(outcome.timed_out[:MAX_ADDRESSES])
         raise _timeout_error(
             app, f"peers did not respond in time, such as {addresses}", cause="peers-late"
         )
-    return answers.nodes
+    return outcome.nodes
+
+
+def _joining_flag(app: AppContext) -> dict[str, object]:
+    """Return the field that marks a read as possibly incomplete, if it applies."""
+    return {"joining": True} if app.readiness.is_joining else {}
 
 
 def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
@@ -110,7 +116,7 @@ def list_counts(request: Request) -> Response:
         if "start" in query:
             parameters.check_name(start)
         values, next_name = app.counter.list_by_name(prefix, start, limit, app.now())
-    return json_response({"counts": values, "next": next_name})
+    return json_response({"counts": values, "next": next_name} | _joining_flag(app))
 
 
 def read_history(request: Request) -> Response:
@@ -141,7 +147,7 @@ def _events(request: Request) -> Stream:
         while not app.waiters.is_closed and app.tokens.find_grant(request.head.headers):
             # Subscribe before reading the value, or a change between the two would be missed.
             app.counter.subscribe(changed.set)
-            fields = describe_counter(app, name, last=None)
+            fields = describe_counter(app, name, last=None) | _joining_flag(app)
             event = b""
             if fields != sent_fields:
                 event = f"data: {JSON.encode(fields)}\n\n".encode()

@@ -29,7 +29,7 @@ from counter.crdt.windows import parse_series
 from counter.http.protocol import Headers, HttpError, Response, stopping
 
 MAX_ACKS = 999_999
-JOIN_WAIT_S = 1.0  # a new node needs a moment to learn the cluster time
+JOIN_WAIT_S = 1.0  # a new node needs a moment to hear from its peers
 TIME_UNKNOWN = (
     "keys and windows need the cluster time, but this node has not joined yet or its clock"
     " disagrees with its peers"
@@ -60,6 +60,8 @@ def increment(request: Request) -> Response:
         )
         wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
+    if bounds is not NO_BOUNDS:
+        _require_current_counts(app)
 
     now = at = app.now()
     if "at" in request.query:
@@ -102,6 +104,7 @@ def reset(request: Request) -> Response:
     value = parameters.parse_amount(body, request.query, "to", default=0, allow_zero=True)
     wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
+    _require_current_counts(app)
 
     result = app.counter.reset(name, value, app.now(), key)
     return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
@@ -168,8 +171,20 @@ def _admit_write(request: Request, names: Iterable[str]) -> str | None:
 
 
 def _require_cluster_time(app: AppContext) -> None:
-    if not app.waiters.wait(lambda: app.cluster.knows_time, JOIN_WAIT_S):
+    def knows_time() -> bool:
+        return app.readiness.has_heard_clocks and app.clock.is_known
+
+    if not app.waiters.wait(knows_time, JOIN_WAIT_S):
         raise HttpError(503, TIME_UNKNOWN, cause="time-unknown")
+
+
+def _require_current_counts(app: AppContext) -> None:
+    """Wait briefly for the node to catch up, for a write that depends on the current value."""
+    if grace_s := app.readiness.remaining_grace_s():
+        app.waiters.wait(lambda: app.readiness.is_joining, grace_s)
+    if not app.waiters.wait(lambda: not app.readiness.is_joining, JOIN_WAIT_S):
+        detail = "min, max and resets need current counts, but this node is still joining"
+        raise HttpError(503, detail, (("Retry-After", "1"),), cause="not-ready")
 
 
 def _check_key_age(key: str, now: float, window_s: float) -> None:
@@ -201,7 +216,7 @@ def _acknowledge(
     counts: dict[str, object],
 ) -> Response:
     """Start replicating a write, wait for the disk and peers if asked to, and respond."""
-    app.cluster.push_soon()
+    app.replicator.push_soon()
     fields = {"id": format_increment_id(result.dot), **counts}
     status = 200
     if wait is not None:
@@ -212,7 +227,10 @@ def _acknowledge(
                 status = 202
         if wait.acks is not None:
             remaining_s = max(0.0, deadline - time.monotonic())
-            acks = app.cluster.wait_for_acks(result.dot, wait.acks, remaining_s)
+            acks = app.replicator.wait_for_acks(result, wait.acks, remaining_s)
+            if acks == 0:
+                detail = "this node was restored from a snapshot and has discarded the write"
+                raise HttpError(503, detail, cause="node-restored")
             fields["acks"] = acks
             if acks < wait.acks:
                 status = 202

@@ -10,7 +10,6 @@ from counter.api.access import check_host, check_origin
 from counter.api.handlers import AppContext, Request
 from counter.api.parameters import DEFAULT_NAME, check_name
 from counter.api.tokens import FULL_ACCESS
-from counter.cluster import channel, messages
 from counter.crdt.errors import NotCounted
 from counter.http.protocol import (
     Headers,
@@ -22,6 +21,7 @@ from counter.http.protocol import (
     percent_decode,
 )
 from counter.http.server import RequestHandler
+from counter.protocol.messages import MAX_MESSAGE_BYTES
 
 log = logging.getLogger("counter.api")
 
@@ -38,8 +38,8 @@ class Route:
 WAIT = ("acks", "durable", "timeout")
 INCREMENT_PATH = "/increments/ID"
 FORGET_PATH = "/peers/ID/forget"
-INTERNAL_PATHS = {channel.PATH}
-INTERNAL_ROUTE = Route(internal.receive_message, max_body_bytes=messages.MAX_BODY_BYTES)
+INTERNAL_PATHS = {*internal.REQUEST_TYPES, internal.OBSOLETE_PATH}
+INTERNAL_ROUTE = Route(internal.receive_message, max_body_bytes=MAX_MESSAGE_BYTES)
 
 PATHS: dict[str, dict[str, Route]] = {
     "/increment": {"POST": Route(increments.increment, ("amount", "min", "max", "at", *WAIT))},
@@ -116,7 +116,7 @@ def _dispatch(
         raise overloaded()
     if (
         "counter-node" in head.headers
-        and head.headers["counter-node"] != app.cluster.members.own.id
+        and head.headers["counter-node"] != app.membership.own.id
     ):
         raise HttpError(503, "a different node now has this address", cause="wrong-node")
     grant = FULL_ACCESS

@@ -5,7 +5,6 @@ from pathlib import Path
 
 from counter import __version__, dashboard
 from counter.api.handlers import AppContext, Request, json_response
-from counter.api.metrics import count_unconfirmed
 from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
@@ -33,7 +32,7 @@ def show_peers(request: Request) -> Response:
     data = None
     if app.store is not None:
         data = app.store.status()._asdict()
-    own = app.cluster.members.own
+    own = app.membership.own
     description = {
         "id": own.id,
         "address": own.address,
@@ -43,7 +42,7 @@ def show_peers(request: Request) -> Response:
         "may_write": request.grant.may_write and not app.config.read_only_page,
         "data": data,
     }
-    peers = [describe_peer(app, peer) for peer in app.cluster.members.known()]
+    peers = [describe_peer(app, peer) for peer in app.membership.known()]
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
         check_name(query["count"])
@@ -52,25 +51,23 @@ def show_peers(request: Request) -> Response:
 
 
 def describe_peer(app: AppContext, peer: Peer) -> dict[str, object]:
-    fields: dict[str, object] = {
-        "id": peer.member.id,
-        "address": peer.member.address,
-        "state": "active",
-        "silent_s": round(time.monotonic() - peer.heard_at, 3),
-        "unconfirmed": count_unconfirmed(app, peer),
+    """Return a peer's entry in GET /peers."""
+    silent_since = peer.heard_at if peer.was_heard else peer.state_since
+    return {
+        "id": peer.id,
+        "address": peer.address,
+        "state": "active" if peer.is_active else "lost",
+        "silent_s": round(app.clock.monotonic() - silent_since, 3),
+        "unconfirmed": app.replicator.count_unacked(peer.id) if peer.is_active else None,
         "version": peer.version or None,
-        "skew_s": round(peer.ahead_s, 3),
+        "skew_s": round(app.clock.skew(peer.id), 3),
     }
-    if peer.lost:
-        fields["state"] = "lost"
-        fields["unconfirmed"] = None
-    return fields
 
 
 def forget_peer(request: Request) -> Response:
     """POST /peers/ID/forget: treat a dead peer as if it had left."""
     request.grant.check_write([""])  # rejects tokens that are limited to a prefix
-    if not request.app.cluster.members.forget(request.name, time.monotonic()):
+    if not request.app.membership.forget(request.name):
         raise HttpError(404, "no lost peer has this id; GET /peers lists all peers")
     return json_response({"id": request.name, "state": "left"})
 
@@ -85,11 +82,11 @@ def check_readiness(request: Request) -> Response:
     app = request.app
     if app.waiters.is_closed:
         raise stopping()
-    if app.cluster.joining.waits_for:
-        addresses = ", ".join(app.cluster.joining.waits_for)
+    if app.readiness.is_joining:
+        addresses = ", ".join(app.readiness.waiting_for)
         detail = f"this node is not ready: it waits for {addresses}; its log tells more"
         raise HttpError(503, detail, cause="not-ready")
-    fields: dict[str, object] = {"status": "ready", "alone": not app.cluster.members.known()}
+    fields: dict[str, object] = {"status": "ready", "alone": not app.membership.known()}
     if app.store is not None:
         fields["data"] = "ok" if app.store.status().ok else "failing"
     return json_response(fields)

@@ -1,113 +1,129 @@
-"""The time of the cluster, on which all nodes agree although some clocks are wrong.
+"""Cluster time, which tolerates wrong clocks, and the horizon up to which data may expire.
 
-Windows and idempotency keys go by this time.  It is the median of all clocks that this node
-has met: its own clock and those of other nodes, even if they have left or are lost.  So it is
-right as long as fewer than half of the clocks are wrong.
+Cluster time selects time windows and dates idempotency records. It is the median of the wall
+clocks of this node and its live peers, one vote each. Every clock is stored as an offset from
+the monotonic clock, so setting one wall clock changes only one vote.
 
-A clock is remembered as its difference to a steady clock, which nobody can set.  So if the
-wall clock of this node is set while it runs, only one of the values changes.
+Even the median can be wrong, for example on a node that boots without a network. That may put
+new increments in the wrong window, but must not destroy old ones. Expiry therefore uses a
+separate horizon, which follows a forward jump only after it has lasted for an hour.
 """
 
 import logging
 import statistics
 import threading
 import time
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Collection
+from math import inf
 
 from counter.runtime.config import Clock
 
 log = logging.getLogger("counter.clocks")
 
-MAX_DIFFERENCE_S = 60.0  # if the two clocks in the middle differ by more, the time is unknown
-READING_ERROR_S = 0.1  # two clocks that seem to differ by less may show the same time
-MIN_WALL = 1.7e9  # in 2023; a clock that shows an earlier time was never set
-REMEMBER_S = 86_400.0  # the clock of a node that is gone
-MAX_TOLD = 200  # clocks in one message
-MAX_ROUND_TRIP_S = 10.0  # the error of a reading is at most half of its round trip
+MAX_SKEW_S = 60.0  # clocks that differ by more than this disagree
+LOGGED_SKEW_S = 5.0
+READING_ERROR_S = 0.1  # clocks that seem to differ by less may well be identical
+MAX_ROUND_TRIP_S = 10.0  # a reading is accurate to half its round trip
+EARLIEST_TIME = 1.7e9  # November 2023; a clock that shows less has never been set
+JUMP_PROBATION_S = 3600.0
 
 
-class Reading(NamedTuple):
-    """The difference of a wall clock to the steady clock of this node."""
+class ClusterClock:
+    """Derives cluster time from the wall clocks of the live nodes. Thread-safe.
 
-    difference_s: float
-    read_at: float  # by the steady clock
+    Args:
+        monotonic: A clock that cannot be set and keeps running during suspend.
+        wall: This machine's Unix time.
+        horizon: The expiry horizon that the previous process saved, if any.
 
-
-class ClusterTime:
-    """The clocks of all nodes, by their addresses, and their median.  Thread-safe.
-
-    `steady` is a clock that nobody can set, `wall` is the wall clock of this node.
+    Attributes:
+        is_known: False while there is no way to tell which of the clocks are right.
     """
 
-    def __init__(self, steady: Clock, wall: Clock) -> None:
-        self.steady = steady
+    def __init__(self, monotonic: Clock, wall: Clock, horizon: float = inf) -> None:
+        self.monotonic = monotonic
         self.wall = wall
-        self.is_known = True  # otherwise, the clocks differ too much
-        self._lock = threading.Lock()  # guards the dictionary
-        self._readings: dict[str, Reading] = {}  # by address
-        self._difference_s = wall() - steady()  # of the median
+        self._lock = threading.Lock()  # guards writes to the attributes below
+        self.is_known = wall() > EARLIEST_TIME
+        self._offset = wall() - monotonic()
+        self._peer_offsets: dict[str, float] = {}  # by node id
+        self._was_confirmed = False  # several clocks have agreed on _offset
+        self._has_quorum = False
+        self._horizon_offset = min(self._offset, horizon - monotonic())
+        self._stable_since = monotonic()  # a quorum has supported _offset since then
 
     def now(self) -> float:
-        """Return the time of the cluster, in seconds since 1970."""
-        return self.steady() + self._difference_s
+        """Return cluster time as Unix time in seconds."""
+        return self.monotonic() + self._offset
 
-    def record(self, address: str, wall_s: float, sent_at: float) -> float:
-        """Record the time in an answer.  `sent_at` is when the request was sent.
+    def horizon(self) -> float:
+        """Return a Unix time that has certainly passed. It can move backwards."""
+        return self.monotonic() + self._horizon_offset
 
-        Returns how far the clock of that node is ahead of the wall clock of this one.
+    def skew(self, node_id: str) -> float:
+        """Return how many seconds a peer's wall clock is ahead of ours, or 0 if unknown."""
+        own_offset = self.wall() - self.monotonic()
+        return self._peer_offsets.get(node_id, own_offset) - own_offset
+
+    def record(self, node_id: str, wall_time: float, sent_at: float) -> None:
+        """Record the Unix time in a peer's response to a request sent at monotonic `sent_at`.
+
+        As in Cristian's algorithm, the peer is assumed to have read its clock halfway through.
         """
-        read_at = self.steady()
-        # The other node has read its clock about half way between request and answer.
-        difference_s = wall_s - (sent_at + read_at) / 2
-        if read_at - sent_at < MAX_ROUND_TRIP_S:  # this process was not suspended meanwhile
-            with self._lock:
-                self._readings.pop(address, None)  # the latest reading belongs at the end
-                self._readings[address] = Reading(difference_s, read_at)
-            self.update()
-        return difference_s - (self.wall() - read_at)
-
-    def tell(self) -> dict[str, tuple[float, float]]:
-        """Return {address: (what its clock shows now, the age of the reading)}."""
-        now = self.steady()
+        now = self.monotonic()
+        if now - sent_at > MAX_ROUND_TRIP_S:
+            return
+        previous_skew = self.skew(node_id)
         with self._lock:
-            latest = list(self._readings.items())[-MAX_TOLD:]
-        return {
-            address: (now + reading.difference_s, now - reading.read_at)
-            for address, reading in latest
-        }
+            self._peer_offsets[node_id] = wall_time - (sent_at + now) / 2
+        if abs(self.skew(node_id) - previous_skew) > LOGGED_SKEW_S:
+            log.info("peer clock changed: id=%s skew_s=%.1f", node_id, self.skew(node_id))
 
-    def learn(self, clocks: Mapping[str, tuple[float, float]]) -> None:
-        """Add the clocks that another node has met, unless this node knows them itself."""
-        now = self.steady()
+    def update(self, active: Collection[str], dead_count: int) -> None:
+        """Recount the votes.
+
+        Args:
+            active: The ids of the active peers. All other readings are discarded.
+            dead_count: The number of dead peers. They have no vote but count towards the
+                quorum, since they may be the majority on the other side of a partition.
+        """
+        own = self.wall() - self.monotonic()
         with self._lock:
-            for address, (wall_s, age_s) in clocks.items():
-                self._readings.setdefault(address, Reading(wall_s - now, now - age_s))
-        self.update()
+            was_known = self.is_known
+            readings = self._peer_offsets.items()
+            self._peer_offsets = {id: offset for id, offset in readings if id in active}
+            previous = self._offset
+            self._count_votes(own, dead_count)
+            if not self._has_quorum or abs(self._offset - previous) > MAX_SKEW_S:
+                self._stable_since = self.monotonic()
+            self._advance_horizon()
+            is_known = self.is_known
+        if was_known and not is_known:
+            log.warning("clocks disagree; rejecting keyed and windowed increments")
+        elif is_known and not was_known:
+            log.info("clocks agree again")
 
-    def update(self) -> None:
-        """Compute the median again.  Call this about every second."""
-        now = self.steady()
-        own = self.wall() - now
-        with self._lock:
-            for address, reading in list(self._readings.items()):
-                if reading.read_at < now - REMEMBER_S:
-                    del self._readings[address]
-            differences = [reading.difference_s for reading in self._readings.values()]
-        possible = [other for other in [own, *differences] if now + other > MIN_WALL] or [own]
-        low = statistics.median_low(possible)
-        high = statistics.median_high(possible)
-        is_known = now + low > MIN_WALL and high - low <= MAX_DIFFERENCE_S
-        if is_known != self.is_known:
-            log.warning("the clocks of the nodes agree: %s", is_known)
-        self.is_known = is_known
-        if abs(own - low) < READING_ERROR_S:
-            low = own  # or nodes with equal clocks could count in different windows
-        if is_known:
-            self._difference_s = low
+    def _count_votes(self, own: float, dead_count: int) -> None:
+        earliest = EARLIEST_TIME - self.monotonic()
+        votes = [offset for offset in (own, *self._peer_offsets.values()) if offset > earliest]
+        median = statistics.median_low(votes or [own])
+        agreeing = sum(abs(vote - median) <= MAX_SKEW_S for vote in votes)
+        self._has_quorum = 2 * agreeing > len(votes) + dead_count
+        if self._was_confirmed and not self._has_quorum:
+            return  # the monotonic clock carries the last agreed time forward
+        self.is_known = 2 * agreeing > len(votes)
+        self._was_confirmed = agreeing > 1 and self.is_known
+        # Measurement noise must not put nodes with identical clocks in different windows.
+        self._offset = own if abs(own - median) < READING_ERROR_S else median
+
+    def _advance_horizon(self) -> None:
+        is_jump = self._offset - self._horizon_offset > MAX_SKEW_S
+        if not is_jump or self.monotonic() - self._stable_since >= JUMP_PROBATION_S:
+            self._horizon_offset = self._offset
 
 
-def steady_clock() -> float:
-    """Return the seconds since the machine was started, with the time in which it slept."""
-    # On Linux, CLOCK_MONOTONIC stands still while the machine is suspended.
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+def boot_clock() -> float:
+    """Return monotonic seconds that, unlike time.monotonic() on Linux, include suspend."""
+    if hasattr(time, "CLOCK_BOOTTIME"):
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.monotonic()

@@ -1,41 +1,49 @@
-"""The data about each peer, which membership, replication and the API share."""
+"""What membership knows about one peer."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from math import inf
 
-from counter.cluster.messages import LEFT, Member
-from counter.crdt.identifiers import Dot, Replica
+from counter.protocol.messages import Member, State
 
 
 @dataclass(slots=True, eq=False)
 class Peer:
-    """The data about one peer.  Only Members changes it; all other code only reads it.
+    """A row of the peer table. Only peers.py modifies it. Times are on the monotonic clock."""
 
-    Times come from the monotonic clock of this node.
-    """
+    id: str
+    address: str  # as advertised by the peer
+    incarnation: int
+    state: State
+    state_since: float
+    rank: float  # random; in a large cluster, the peers that rank first are the neighbors
 
-    member: Member
-    heard_at: float  # when the latest message from the peer arrived, or the first news of it
-    deadline: float = inf  # a suspect is lost then, unless it refutes the suspicion
-    lost: bool = False
-    ready: bool = False  # whether clients can rely on its counts
-    nonce: str = ""  # for the next request to it; "" if it has never answered
+    heard_at: float = -inf  # its latest message to this node; gossip about it does not count
+    failing_since: float = inf  # the first of the current run of failed heartbeats
+    has_responded: bool = False  # at its advertised address
+    fallback_address: str = ""  # a seed address that works although `address` does not
     version: str = ""
-    ahead_s: float = 0.0  # its wall clock minus the one of this node, once it has answered
-
-    # How much it holds of the replicas that this node writes to.
-    confirmed: dict[Replica, int] = field(default_factory=dict)
-    gave_all_at: float = -inf  # this node has everything that the peer held at that time
-    has_all_at: float = -inf  # the peer has everything that this node held at that time
 
     @property
-    def active(self) -> bool:
-        return not self.lost and self.member.state < LEFT
+    def is_active(self) -> bool:
+        """Whether the peer is alive or suspect, and so takes part in replication."""
+        return self.state <= State.SUSPECT
 
-    def has(self, dot: Dot, since: float) -> bool:
-        """Return whether the peer holds an increment.
+    @property
+    def is_reachable(self) -> bool:
+        """Whether the peer is active and this node's last heartbeat to it did not fail."""
+        return self.state <= State.SUSPECT and self.failing_since == inf
 
-        `since` is a time at which this node held it already.
-        """
-        replica, sequence = dot
-        return self.confirmed.get(replica, 0) >= sequence or self.has_all_at >= since
+    @property
+    def was_heard(self) -> bool:
+        """Whether this node knows the peer first-hand rather than only from gossip."""
+        return self.heard_at > -inf
+
+    @property
+    def dial_address(self) -> str:
+        """The address to send requests to."""
+        return self.fallback_address or self.address
+
+    def to_member(self, now: float) -> Member:
+        """Return the peer's entry for a member list."""
+        down_s = 0 if self.is_active else max(0, round(now - self.state_since))
+        return Member(self.id, self.address, self.incarnation, self.state, down_s)

@@ -13,13 +13,11 @@ from tests.helpers import wait_until
 class Recording:
     """The history of a counter, at times that the test decides."""
 
-    def __init__(self, waits_for=()):
+    def __init__(self, is_joining=False):
         self.now = 1e9
         self.counter = CounterStore()
-        time = SimpleNamespace(now=lambda: self.now)
-        self.joining = SimpleNamespace(waits_for=list(waits_for))
-        cluster = SimpleNamespace(time=time, joining=self.joining)
-        self.chart_values = ChartValues(self.counter, cluster)
+        self.readiness = SimpleNamespace(is_joining=is_joining)
+        self.chart_values = ChartValues(self.counter, lambda: self.now, self.readiness)
         self.chart_values.sweep()
 
     def count(self, **amounts):
@@ -66,9 +64,9 @@ def test_windows_are_not_in_the_sum(recording):
 
 
 def test_counts_that_a_new_node_receives_are_no_changes():
-    recording = Recording(waits_for=["127.0.0.1:1"])
+    recording = Recording(is_joining=True)
     recording.count(visits=1000)
-    recording.joining.waits_for.clear()
+    recording.readiness.is_joining = False
     recording.pass_step()
     recording.count(visits=1)
     assert recording.chart_values.values["visits"] == (1000, 1001)

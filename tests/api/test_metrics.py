@@ -42,10 +42,9 @@ def test_a_node_does_not_report_the_increments_of_its_predecessor(
     node, start_node, monkeypatch
 ):
     """Otherwise each restart would look like a burst of traffic."""
-    # The predecessor waits at most for this time until a peer has its history.
-    monkeypatch.setattr("replication.ANSWER_TIMEOUT_S", DEADLINE_S)
+    monkeypatch.setattr("replication.DRAIN_STEP_S", DEADLINE_S)
     node.post("/increment")  # or this node would continue the history itself
-    with run_node(peers=(node.address,)) as predecessor:
+    with run_node(peers=(node.address,), drain_timeout=DEADLINE_S) as predecessor:
         for _ in range(5):
             predecessor.post("/increment?acks=2")
     successor = start_node(peers=(node.address,))

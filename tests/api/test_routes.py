@@ -36,7 +36,7 @@ POST /reset/visits@1h             400  a windowed counter cannot
 DELETE /count/visits@1h           400  a windowed counter cannot
 POST /count                       405  this path allows GET, DELETE, HEAD, OPTIONS
 GET /increment                    405  POST /increment[/NAME] adds to a counter
-POST /internal/gossip             401  wrong signature
+POST /internal/push               401  invalid signature
 """
 
 
@@ -90,8 +90,8 @@ def test_a_body_has_at_most_64_kib(node, size, status):
         ("POST /increment", "Authorization: Bearer other", 401),
         ("POST /increment", "Origin: http://example.org", 403),
         ("POST http://example.org/increment", "Authorization: Bearer secret", 421),
-        ("POST /internal/gossip", "X: y", 401),
-        ("POST /internal/gossip", "Counter-Signature: 0", 401),
+        ("POST /internal/push", "X: y", 401),
+        ("POST /internal/push", "Counter-Signature: 0", 401),
     ],
 )
 def test_a_request_is_refused_by_its_head_before_its_body_arrives(

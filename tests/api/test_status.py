@@ -26,7 +26,7 @@ def test_a_node_lists_its_peers(cluster):
     node, *others = cluster
     node.post("/increment?acks=3")  # then it has heard from both
     peers = node.get("/peers").json()["peers"]
-    ids = {other.address: other.node.members.own.id for other in others}
+    ids = {other.address: other.node.membership.own.id for other in others}
     assert {peer["address"]: peer["id"] for peer in peers} == ids
     for peer in peers:
         assert peer["state"] == "active"
@@ -44,6 +44,7 @@ def test_the_same_answer_can_have_a_count(node):
 def test_a_node_is_not_ready_before_its_seed_has_answered(start_node, monkeypatch):
     """It knows neither all nodes nor the time.  But it is healthy, and it counts."""
     monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
+    monkeypatch.setattr("counter.protocol.transport.Transport.resolve", lambda *_: [])
     node = start_node(peers=(NOBODY,))
     old_key = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
     for method, path, headers, cause in (

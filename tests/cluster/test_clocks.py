@@ -1,110 +1,120 @@
-"""All nodes agree on the time as long as fewer than half of the clocks are wrong."""
+"""Cluster time follows the majority of clocks, and expiry distrusts forward jumps."""
+
+from math import inf
 
 import pytest
 
-from counter.cluster.clocks import MAX_DIFFERENCE_S, REMEMBER_S, ClusterTime
-from tests.simulation.network import PLACES
+from counter.cluster.clocks import JUMP_PROBATION_S, MAX_SKEW_S, ClusterClock
+
+START = 2e9
 
 
-class Clocks:
-    """The steady clock and the wall clock of a node, which a test can set."""
+class Machine:
+    """A node whose wall clock is `error_s` ahead of the true time."""
 
-    def __init__(self):
-        self.steady_s = 1000.0
-        self.wall_s = 2e9
+    def __init__(self, error_s=0.0, horizon=inf):
+        self.elapsed_s = 0.0
+        self.error_s = error_s
+        self.clock = ClusterClock(
+            lambda: self.elapsed_s, lambda: START + self.elapsed_s + self.error_s, horizon
+        )
 
-    def pass_time(self, seconds):
-        self.steady_s += seconds
-        self.wall_s += seconds
+    def vote(self, dead=0, **peer_errors):
+        """Read the clocks of the active peers, and return the error of cluster time."""
+        for node_id, error_s in peer_errors.items():
+            self.clock.record(node_id, START + self.elapsed_s + error_s, self.elapsed_s)
+        self.clock.update(peer_errors, dead)
+        return self.clock.now() - START - self.elapsed_s
 
 
 @pytest.fixture
-def clocks():
-    return Clocks()
+def machine():
+    return Machine()
 
 
-@pytest.fixture
-def time(clocks):
-    return ClusterTime(steady=lambda: clocks.steady_s, wall=lambda: clocks.wall_s)
+def test_a_lone_node_follows_its_wall_clock(machine):
+    machine.error_s = 3600
+    assert machine.vote() == 3600
 
 
-def test_a_node_alone_goes_by_its_wall_clock(clocks, time):
-    assert time.now() == 2e9
-    clocks.wall_s += 3600
-    time.update()
-    assert time.now() == 2e9 + 3600
+def test_cluster_time_is_the_median(machine):
+    assert machine.vote(a=5, b=5000) == 5
+    machine.error_s = -1e6
+    machine.elapsed_s = 10
+    assert machine.vote(a=5, b=6) == 5
 
 
-def test_the_time_is_the_median_of_all_clocks(clocks, time):
-    time.record("h1:1", 2e9 + 5, sent_at=1000)
-    time.record("h2:1", 2e9 + 5000, sent_at=1000)
-    assert time.now() == 2e9 + 5
-    clocks.wall_s -= 1e6
-    time.update()
-    assert time.now() == 2e9 + 5
-    clocks.pass_time(10)
-    assert time.now() == 2e9 + 15
+def test_a_clock_is_assumed_to_be_read_halfway_through_the_round_trip(machine):
+    machine.elapsed_s = 2
+    machine.clock.record("a", START + 1, sent_at=0)
+    assert machine.clock.skew("a") == 0
 
 
-def test_a_clock_is_read_half_way_between_request_and_answer(clocks, time):
-    clocks.pass_time(2)
-    assert time.record("h1:1", 2e9 + 1, sent_at=1000) == 0
+def test_measurement_noise_does_not_move_cluster_time(machine):
+    assert machine.vote(a=0.05, b=0.05) == 0
 
 
-def test_an_error_of_a_reading_moves_no_node(clocks, time):
-    """Otherwise nodes with equal clocks would begin a window at different times."""
-    for place in PLACES:
-        time.record(place, 2e9 + 0.05, sent_at=1000)
-    assert time.now() == clocks.wall_s
+def test_a_reading_that_spans_a_suspension_is_discarded(machine):
+    machine.elapsed_s = 3600
+    machine.clock.record("a", START, sent_at=0)
+    assert machine.clock.skew("a") == 0
 
 
-def test_a_clock_does_not_count_if_the_process_was_suspended_before_the_answer(clocks, time):
-    """Nobody knows when the other node has read its clock: before or after the pause."""
-    clocks.pass_time(3600)
-    for place in PLACES:
-        time.record(place, 1e9, sent_at=1000)
-    assert time.now() == clocks.wall_s
+def test_two_clocks_that_never_agreed_need_a_third(machine):
+    machine.vote(a=MAX_SKEW_S + 1)
+    assert not machine.clock.is_known
+    machine.vote(a=MAX_SKEW_S + 1, b=0)
+    assert machine.clock.is_known
 
 
-def test_two_clocks_that_differ_too_much_tell_no_time(time):
-    time.record("h1:1", 2e9 + MAX_DIFFERENCE_S, sent_at=1000)
-    assert time.is_known
-    time.record("h1:1", 2e9 + MAX_DIFFERENCE_S + 1, sent_at=1000)
-    assert not time.is_known
-    time.record("h2:1", 2e9, sent_at=1000)
-    assert time.is_known
+def test_two_clocks_that_once_agreed_survive_a_jump_of_either(machine):
+    machine.vote(a=0)
+    machine.error_s = 1e6
+    assert machine.vote(a=0) == 0
+    assert machine.clock.is_known
 
 
-def test_a_clock_that_was_never_set_does_not_count(clocks, time):
-    clocks.wall_s = 300.0
-    time.update()
-    assert not time.is_known
-    time.record("h1:1", 2e9, sent_at=1000)
-    assert time.is_known
-    assert time.now() == 2e9
+def test_a_clock_that_was_never_set_has_no_vote():
+    machine = Machine(error_s=300 - START)
+    machine.vote()
+    assert not machine.clock.is_known
+    assert machine.vote(a=0) == 0
+    assert machine.clock.is_known
 
 
-def test_a_newcomer_learns_the_clocks_that_its_peer_has_met(clocks, time):
-    time.record("h1:1", 2e9, sent_at=1000)
-    time.record("h2:1", 2e9 + 1, sent_at=1000)
-    clocks.pass_time(60)
-    newcomer = ClusterTime(steady=lambda: 5.0, wall=lambda: 77.0)
-    newcomer.learn(time.tell())
-    assert newcomer.now() == 2e9 + 60
+@pytest.mark.parametrize("dead", [0, 1])
+def test_a_node_that_is_gone_has_no_vote(machine, dead):
+    machine.vote(a=-1e6)
+    assert machine.vote(dead=dead) == 0
+    assert machine.clock.is_known
 
 
-def test_what_a_node_has_read_itself_counts_more_than_hearsay(time):
-    time.record("h1:1", 2e9 + 7, sent_at=1000)
-    time.learn({"h1:1": (5.0, 0.0), "h2:1": (2e9 + 7, 0.0)})
-    assert time.now() == 2e9 + 7
+def test_skew_is_logged_once(machine, caplog):
+    caplog.set_level("INFO")
+    machine.vote(a=30)
+    machine.vote(a=30.1)
+    assert caplog.messages == ["peer clock changed: id=a skew_s=30.0"]
 
 
-def test_the_clock_of_a_node_that_is_gone_counts_for_a_day(clocks, time):
-    time.record("h1:1", 2e9 + 50, sent_at=1000)
-    time.record("h2:1", 2e9 + 50, sent_at=1000)
-    clocks.pass_time(REMEMBER_S)
-    time.update()
-    assert time.now() == clocks.wall_s + 50
-    clocks.pass_time(1)
-    time.update()
-    assert time.now() == clocks.wall_s
+def test_the_horizon_follows_a_forward_jump_only_after_probation(machine):
+    machine.elapsed_s = 9999
+    assert machine.vote(a=1e6, b=1e6) == 1e6
+    machine.elapsed_s += JUMP_PROBATION_S - 1
+    machine.vote(a=1e6, b=1e6)
+    assert machine.clock.horizon() == START + machine.elapsed_s
+    machine.elapsed_s += 1
+    machine.vote(a=1e6, b=1e6)
+    assert machine.clock.horizon() == machine.clock.now()
+
+
+def test_the_horizon_never_follows_a_jump_without_a_quorum():
+    machine = Machine(error_s=1e6, horizon=START)
+    machine.elapsed_s = 10 * JUMP_PROBATION_S
+    machine.vote(dead=2)
+    assert machine.clock.horizon() == START + machine.elapsed_s
+
+
+def test_the_horizon_retreats_as_soon_as_a_fast_clock_is_contradicted():
+    machine = Machine(error_s=1e6)
+    machine.vote(a=0)
+    assert machine.clock.horizon() == START

@@ -1,10 +1,14 @@
 """How real nodes find each other, and which nodes belong to one cluster."""
 
+import logging
 import socket
 import time
 
 import pytest
 
+from counter.api import internal
+from counter.protocol.transport import Transport
+from counter.runtime.logs import ThrottledLog
 from tests.helpers import DEADLINE_S, get_problem, wait_until, write_private
 
 
@@ -18,8 +22,8 @@ def write_secrets(tmp_path):
     return write
 
 
-def count_refusals(node):
-    """Return how many messages the node has refused."""
+def count_rejections(node):
+    """Return how many messages the node has rejected."""
     lines = node.get("/metrics").text.splitlines()
     name = "counter_gossip_messages_refused_total "
     (number,) = [line.removeprefix(name) for line in lines if line.startswith(name)]
@@ -27,16 +31,17 @@ def count_refusals(node):
 
 
 @pytest.mark.parametrize("secret, cluster", [("a", "other"), ("b", "counter")])
-def test_nodes_of_another_cluster_or_with_another_secret_are_no_peers(
+def test_nodes_with_another_cluster_name_or_secret_are_rejected(
     start_node, write_secrets, caplog, monkeypatch, secret, cluster
 ):
-    """The log tells why, once.  It must not tell that a slow machine has answered late."""
-    monkeypatch.setattr("replication.ANSWER_TIMEOUT_S", DEADLINE_S)
+    """Both sides log the reason, once."""
+    monkeypatch.setattr(internal, "log", ThrottledLog(logging.getLogger(), lambda: 0.0))
     node = start_node(secret_file=write_secrets("a", "a"))
     secret_file = write_secrets("b", secret)
     other = start_node(secret_file=secret_file, cluster=cluster, peers=(node.address,))
-    wait_until(lambda: count_refusals(node) > 2)
+    wait_until(lambda: count_rejections(node) > 2)
     (line,) = [record.message for record in caplog.records if "messages" in record.message]
+    assert caplog.text.count("rejected a peer request") == 1
     assert node.address in line
     assert "--secret-file" in line
     assert node.get("/peers").json()["peers"] == []
@@ -44,15 +49,32 @@ def test_nodes_of_another_cluster_or_with_another_secret_are_no_peers(
     assert other.get("/readyz").status_code == 503
 
 
-def test_the_log_tells_that_a_seed_hangs(start_node, caplog):
-    """A node that waits for it would otherwise say nothing."""
+def test_a_hung_seed_delays_readiness_only_until_the_join_timeout(start_node, caplog):
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = f"127.0.0.1:{server.getsockname()[1]}"
-        start_node(peers=(address,))
-        wait_until(lambda: f"messages to a peer fail: addr={address}" in caplog.text)
+        node = start_node(peers=(address,), join_timeout=0.2)
+        wait_until(lambda: f"continuing without this node: addr={address}" in caplog.text)
+        assert node.get("/readyz").ok
 
 
-def test_a_secret_can_be_replaced_while_all_nodes_run(start_node, write_secrets):
+def test_a_version_2_0_node_is_told_to_upgrade(node):
+    response = node.post("/internal/gossip", data="{}")
+    assert response.status_code == 410
+    assert "2.0 and 2.1" in response.text[:200]  # which is as much as it logs
+
+
+def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monkeypatch):
+    monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
+    node = start_node(peers=("127.0.0.1:1",))
+    for path in ("/increment?max=30", "/increment?min=0&amount=0", "/reset"):
+        assert get_problem(node.post(path)) == (503, "not-ready")
+    assert get_problem(node.delete("/count")) == (503, "not-ready")
+    assert node.post("/increment").ok
+    assert node.get("/count").json() == {"name": "default", "count": 1, "joining": True}
+    assert node.get("/counts").json()["joining"]
+
+
+def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
     """The first secret in a file signs messages, and all secrets are accepted."""
     nodes = []
     for name in ("a", "b"):
@@ -64,13 +86,12 @@ def test_a_secret_can_be_replaced_while_all_nodes_run(start_node, write_secrets)
             node.node.credentials.reload()
             assert nodes[0].post("/increment?acks=2").json()["acks"] == 2
             assert nodes[1].post("/increment?acks=2").json()["acks"] == 2
-    assert count_refusals(nodes[0]) == 0
+    assert count_rejections(nodes[0]) == 0
 
 
-def test_a_request_with_a_key_waits_for_a_node_that_joins(start_node, monkeypatch):
-    """Otherwise the first request after a start could fail."""
+def test_keys_work_as_soon_as_all_seeds_have_refused(start_node, monkeypatch):
     monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", DEADLINE_S)
-    node = start_node(peers=("127.0.0.1:1",), join_timeout=0.3)
+    node = start_node(peers=("127.0.0.1:1",))
     assert node.post("/increment", headers={"Idempotency-Key": "a"}).ok
 
 
@@ -91,21 +112,19 @@ def test_nodes_that_disagree_on_the_time_count_neither_windows_nor_keys(
     assert node.post("/increment").ok
 
 
-def test_a_node_that_listens_at_all_addresses_finds_out_its_own(start_node, monkeypatch):
-    """It is not the one at which the node has reached itself.
-
-    On some systems, the name of a machine leads to 127.0.1.1 there.
-    """
+def test_a_node_that_listens_on_all_interfaces_learns_its_address(start_node, monkeypatch):
+    """Reaching itself proves nothing: on Debian, the host name resolves to 127.0.1.1."""
     found = []
-    monkeypatch.setattr("replication.look_up", lambda _: found)
+    monkeypatch.setattr(Transport, "resolve", lambda *_: list(found))
     node = start_node(host="0.0.0.0", peers=("box1:8080",))
     _, _, port = node.address.rpartition(":")
     found.append(f"127.0.1.1:{port}")
     wait_until(lambda: node.get("/readyz").ok)
-    assert node.node.members.own.address == ""
+    assert node.node.membership.own.address == ""
     found[:] = [f"127.0.0.1:{port}"]
-    peer = start_node(peers=("box1:8080",))
+    peer = start_node(host="0.0.0.0", peers=("box1:8080",))
     wait_until(lambda: peer.list_active_peers() == {f"127.0.0.1:{port}"})
+    assert node.list_active_peers() == {peer.address.replace("0.0.0.0", "127.0.0.1")}
 
 
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")

@@ -1,72 +1,84 @@
-"""When a node that joins the cluster is ready for clients."""
-
-import socket
-from socket import AF_INET, AF_INET6, SOCK_STREAM
+"""When a joining node becomes ready."""
 
 import pytest
 
-from counter.cluster.channel import look_up
-from counter.cluster.joining import Joining
+from counter.cluster.joining import STALL_TIMEOUT_S, Readiness, Seeds
+from counter.protocol.errors import PeerDown, PeerError, PeerRejected
+from counter.protocol.messages import Member
+
+ADDRESSES = ["h1:1", "h2:1"]
 
 
-@pytest.fixture
-def joining():
-    """Return the progress of a node with two seeds.  One of them leads to two addresses."""
-    joining = Joining(["seed:1", "other:1"], deadline=10.0)
-    joining.resolved("seed:1", ["h1:1", "h2:1"])
-    joining.resolved("other:1", ["h3:1"])
-    return joining
+def members_at(addresses):
+    return [Member(f"id of {address}", address) for address in addresses]
 
 
-def update(joining, now=1.0, active=(), lost=(), absent=()):
-    return joining.update(now, active, lost, is_absent=lambda address: address in absent)
+class Joiner:
+    """A node with a join timeout of ten seconds and one seed."""
+
+    def __init__(self, addresses=ADDRESSES, error=None):
+        self.now = 0.0
+        self.seeds = Seeds(["seed:1"])
+        self.seeds.set_addresses("seed:1", addresses)
+        for address in addresses if error else []:
+            self.seeds.record_failure(address, error)
+        self.readiness = Readiness(self.seeds, 10.0, lambda: self.now)
+
+    def is_ready(self, at=1.0, pulled=(), pending=()):
+        self.now = at
+        self.readiness.update(members_at(pulled), members_at(pending), len(pulled))
+        return not self.readiness.is_joining
 
 
-def test_a_node_without_seeds_is_ready_at_once():
-    assert Joining([], deadline=10.0).is_ready
+def test_a_node_without_seeds_is_ready_immediately():
+    assert not Readiness(Seeds([]), 10.0, lambda: 0.0).is_joining
 
 
-def test_a_node_is_ready_when_all_known_addresses_have_sent_everything(joining):
-    joining.finish(["h1:1", "h2:1"])
-    assert update(joining, active=["h4:1"]) == ["h3:1", "h4:1"]
-    assert joining.waits_for == ["h3:1", "h4:1"]
-    joining.finish(["h3:1", "h4:1"])
-    update(joining, active=["h4:1"])
-    assert joining.is_ready
+def test_a_node_is_ready_once_it_has_pulled_from_its_seeds_and_peers():
+    joiner = Joiner()
+    assert not joiner.is_ready(pulled=["h1:1"], pending=["h3:1"])
+    assert joiner.readiness.waiting_for == ["h2:1", "h3:1"]
+    assert joiner.is_ready(pulled=[*ADDRESSES, "h3:1"])
 
 
-def test_it_does_not_wait_for_nodes_that_are_lost(joining):
-    joining.finish(["h1:1", "h2:1"])
-    update(joining, lost=["h3:1"])
-    assert joining.is_ready
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"addresses": []}, {"error": PeerError()}, {"error": PeerDown()}],
+    ids=["hangs", "unresolved", "fails", "refuses"],
+)
+def test_the_join_timeout_bounds_the_wait_for_a_seed(options, caplog):
+    joiner = Joiner(**options)
+    assert not joiner.is_ready(at=9.9)
+    assert joiner.is_ready(at=10.0)
+    assert "join timed out" in caplog.text
 
 
-def test_after_the_join_timeout_it_waits_only_for_nodes_that_exist(joining):
-    joining.finish(["h1:1"])
-    assert update(joining, now=9.9, absent=["h2:1", "h3:1"]) == ["h2:1", "h3:1"]
-    assert update(joining, now=10.0, absent=["h3:1"]) == ["h2:1"]
-    update(joining, now=10.0, absent=["h2:1", "h3:1"])
-    assert joining.is_ready
+def test_progress_postpones_the_timeout():
+    joiner = Joiner()
+    joiner.now = 9.0
+    joiner.readiness.record_progress()
+    assert not joiner.is_ready(at=8.9 + STALL_TIMEOUT_S)
+    assert joiner.is_ready(at=9.0 + STALL_TIMEOUT_S)
 
 
-def test_a_seed_without_an_address_counts_until_the_join_timeout():
-    joining = Joining(["seed:1"], deadline=10.0)
-    update(joining, now=9.9)
-    assert joining.waits_for == ["seed:1"]
-    update(joining, now=10.0)
-    assert joining.is_ready
+def test_a_node_that_its_seeds_reject_stays_unready():
+    joiner = Joiner(error=PeerRejected())
+    assert not joiner.is_ready(at=999)
+    assert joiner.is_ready(at=999, pulled=["h1:1"])
 
 
-def test_a_certificate_may_be_for_the_name_of_the_seed(joining):
-    assert joining.seed_of("h2:1") == "seed:1"
-    assert joining.seed_of("h4:1") == "h4:1"
+@pytest.mark.parametrize("error, expected", [(PeerDown(), True), (PeerError(), False)])
+def test_a_node_uses_its_own_clock_early_only_if_all_seeds_refuse(error, expected):
+    joiner = Joiner(error=error)
+    assert not joiner.is_ready()
+    assert joiner.readiness.has_heard_clocks is expected
 
 
-def test_a_seed_has_only_one_address_if_localhost_has_two(monkeypatch):
-    """Nodes listen with IPv4, and a node would wait for the other address."""
-    addresses = [
-        (AF_INET6, SOCK_STREAM, 6, "", ("::1", 8081, 0, 0)),
-        (AF_INET, SOCK_STREAM, 6, "", ("127.0.0.1", 8081)),
-    ]
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
-    assert look_up("localhost:8081") == ["127.0.0.1:8081"]
+@pytest.mark.parametrize("listening", ["127.0.0.1:1", "[::1]:1"])
+def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
+    assert Joiner(["127.0.0.1:1", "[::1]:1"]).is_ready(pulled=[listening])
+
+
+def test_a_certificate_is_checked_against_the_name_of_the_seed():
+    assert Joiner().seeds.server_name("h2:1") == "seed"
+    assert Joiner().seeds.server_name("h4:1") == "h4"

@@ -67,9 +67,9 @@ def test_nodes_with_certificates_of_one_authority_form_a_cluster(start_node, opt
 
 def test_only_a_node_with_a_certificate_may_send_messages(start_node, options):
     node = start_node(**options)
-    assert node.post("/internal/gossip").status_code == 403
+    assert node.post("/internal/push").status_code == 403
     node.cert = (options["tls_cert"], options["tls_key"])
-    assert node.post("/internal/gossip").status_code == 401  # it still has to sign them
+    assert node.post("/internal/push").status_code == 401  # it still has to sign them
 
 
 def test_clients_can_be_required_to_have_a_certificate(start_node, options):

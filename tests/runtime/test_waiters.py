@@ -31,6 +31,6 @@ def test_no_request_waits_after_the_node_has_stopped():
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(waiters.wait, lambda: False, DEADLINE_S)
         wait_until(lambda: len(waiters) == 1)
-        waiters.end()
+        waiters.close()
         assert not waiting.result(DEADLINE_S / 2)
     assert not waiters.wait(lambda: False, timeout_s=threading.TIMEOUT_MAX)

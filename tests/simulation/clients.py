@@ -47,8 +47,6 @@ class Clients:
     def __init__(self) -> None:
         self.increments: dict[Dot, Increment] = {}
         self.requests: list[Request] = []  # those with a key
-        # {a node: the last increment that it has counted, and the time}
-        self.latest: dict[Node, tuple[Dot, float]] = {}
 
     # Requests.
 
@@ -58,11 +56,8 @@ class Clients:
         The node may refuse the request, as long as it does not know the time.
         """
         needs_time = request.key is not None or SERIES in request.amounts
-        if needs_time:
-            if not node.gossip.knows_time:
-                return
-            error_s = node.now() - node.network.true_time()
-            assert abs(error_s) <= MARGIN_S, f"the time is wrong by {error_s}"
+        if needs_time and not node.has_right_time:
+            return
         erased = frozenset[Dot]()
         if request.is_reset:
             erased = self._find_erased(node, request)
@@ -103,8 +98,6 @@ class Clients:
             assert dot not in self.increments, f"{dot} was issued twice"
             counter = resolve_name(name, node.now())
             self.increments[dot] = Increment(counter, amount, last, erased)
-        # A conversation that begins at the same moment may have begun before the increment.
-        self.latest[node] = (last, node.network.now + 1e-6)
 
     def would_count_twice(self, changes: Iterable[Change], now: float) -> bool:
         """Return whether old changes have a request that nobody can recognize any more.
@@ -137,16 +130,6 @@ class Clients:
             if is_counted and increment.counter in expected:
                 expected[increment.counter] += increment.amount
         assert shown == expected, f"shown {shown}, expected {expected}"
-
-    def check_acks(self, node: Node, others: Iterable[Node]) -> None:
-        """Check that other nodes hold the last increment of a node, if it believes so."""
-        if node not in self.latest:
-            return
-        dot, counted_at = self.latest[node]
-        holders = {other.members.own.id for other in others if other.counter.has_applied(dot)}
-        for peer in node.members.active():
-            if peer.has(dot, counted_at):
-                assert peer.member.id in holders, "an increment was not acknowledged"
 
     def _held_increments(self, node: Node) -> dict[Dot, Increment]:
         vector = node.counter.vector()
@@ -183,7 +166,7 @@ def show_values(node: Node) -> dict[str, int]:
     """
     now = node.now()
     values = {name: node.counter.value(name, now) for name in PLAIN_NAMES}
-    if not node.gossip.knows_time:
+    if not node.has_right_time:
         return values
     series = parse_series(SERIES)
     for start, value in node.counter.windows(SERIES, series.keep + 1, now):

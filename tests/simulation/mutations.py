@@ -16,10 +16,10 @@ ROOT = Path(__file__).resolve().parents[2]
 SCHEDULES = "300"  # of which at least one must notice a broken rule
 
 CLOCKS = "counter/cluster/clocks.py"
-CONVERSATION = "counter/cluster/conversation.py"
+JOINING = "counter/cluster/joining.py"
 COUNTER = "counter/crdt/store.py"
 KEYS = "counter/crdt/keys.py"
-MEMBERS = "counter/cluster/members.py"
+RESTART = "counter/cluster/restart.py"
 PEERS = "peers.py"
 REPLICATION = "replication.py"
 STATE = "counter/crdt/state.py"
@@ -84,21 +84,26 @@ BREAKS = {
     "a key is remembered until all known peers hold its dot": Break(
         COUNTER, "_key_window_s, confirmed)", "_key_window_s, self._state.vector)"
     ),
-    "no key is forgotten while a peer is lost": Break(
-        REPLICATION, "if peer.lost or", "if not peer.lost and"
+    "no key expires while a peer is dead": Break(REPLICATION, "{} if dead else ", ""),
+    "a restart remembers missing peers": Break(
+        RESTART, "[predecessor, *missing]", "[predecessor]"
     ),
-    # 5. Time is the cluster's.
-    "a node goes by the median of all clocks, not by its own": Break(
-        CLOCKS, "self._difference_s = low", "self._difference_s = self.wall() - now"
+    # 5. A wrong clock destroys nothing.
+    "cluster time is the median, not the local clock": Break(
+        CLOCKS, "own if abs(own - median) < READING_ERROR_S else median", "own"
     ),
-    "the clocks of nodes that are gone count too": Break(
-        CLOCKS, "REMEMBER_S = 86_400.0", "REMEMBER_S = 20.0"
+    "only active peers vote on the time": Break(CLOCKS, " if id in active}", "}"),
+    "the time is unknown while no majority agrees": Break(
+        CLOCKS, "self.is_known = 2 * agreeing > len(votes)", "self.is_known = True"
     ),
-    "nobody knows the time if the two clocks in the middle differ": Break(
-        CLOCKS, "<= MAX_DIFFERENCE_S", "< 1e99"
+    "a node does not trust its clock before it has tried its seeds": Break(
+        JOINING, "self.has_heard_clocks = not seeds.names", "self.has_heard_clocks = True"
     ),
-    "a node that has not joined yet does not know the time": Break(
-        REPLICATION, "self.joining.is_ready and self.time.is_known", "self.time.is_known"
+    "expiry does not follow a clock jump": Break(
+        REPLICATION, "self._clock.horizon()", "self._clock.now()"
+    ),
+    "the expiry horizon survives a restart": Break(
+        CLOCKS, "min(self._offset, horizon - monotonic())", "self._offset"
     ),
     "a window is removed only a margin after its end": Break(
         COUNTER, "now - MARGIN_S", "now + 20"
@@ -113,38 +118,43 @@ BREAKS = {
     "a reset does not erase increments that are cancelled already": Break(
         STATE, "if old[0] < sequence <= new[0]:", "if False:"
     ),
-    # 7. What a peer says that it holds replaces what was believed of it.
-    "a peer holds an increment when it says so, not when it was sent": Break(
-        CONVERSATION, "self.has_all = not self._missing_there", "self.has_all = True"
+    # 7. Increments are safe only once a peer says so.
+    "a push is acknowledged when the peer responds, not when it is sent": Break(
+        REPLICATION, "state.push_goal = unacked", "state.acked = state.push_goal = unacked"
     ),
-    # 8. Only changes of the membership travel.
-    "hearsay does not make a lost peer active again": Break(
-        MEMBERS,
-        "        elif (news.incarnation, news.state) > (",
-        "        elif news.state == ALIVE != peer.member.state:\n"
-        "            self._update_locked(peer, news, now)\n"
-        "        elif (news.incarnation, news.state) > (",
+    "a stopping node looks for its seeds": Break(
+        REPLICATION, "self._membership.probe_missing(step_s())", "pass"
     ),
-    "only the node itself refutes a suspicion": Break(
-        MEMBERS,
-        "        peer.heard_at = now\n",
-        "        peer.heard_at = now\n"
-        "        if peer.member.state in (SUSPECT, ENDED):\n"
-        "            incarnation = peer.member.incarnation + 1\n"
-        "            news = peer.member._replace(incarnation=incarnation, state=ALIVE)\n"
-        "            self._update_locked(peer, news, now)\n",
+    "a stopping node waits until a peer has its increments": Break(
+        REPLICATION, "while step_s() > 0:", "while False:"
     ),
-    "a node that hears that it is suspected refutes it": Break(
-        MEMBERS, "(rumor.incarnation, rumor.state) <= (self.own.incarnation, ALIVE)", "True"
+    "a seed is looked up again, since its address can change": Break(
+        PEERS,
+        "self._seeds.set_addresses(name, addresses)",
+        "name in self._seeds.unresolved() and self._seeds.set_addresses(name, addresses)",
     ),
-    "a suspect that does not refute the suspicion is lost": Break(
-        MEMBERS, "            peer.lost = True\n", "            pass\n"
+    # 8. Only a node itself can refute its failure.
+    "stale gossip does not revive a dead peer": Break(
+        PEERS,
+        "elif (member.incarnation, member.state) >",
+        "elif not member.state or (member.incarnation, member.state) >",
     ),
-    "a lost peer is tried again": Break(
-        PEERS, "self.compare_with(receivers + lost[:2])", "self.compare_with(receivers)"
+    "a node does not refute a suspicion on a peer's behalf": Break(
+        PEERS,
+        "peer.version = response.version",
+        "peer.incarnation += peer.state is State.SUSPECT",
     ),
-    "a new node at an address takes the place of the former one": Break(
-        MEMBERS, "if other is not peer:", "if False:", first_seed=81
+    "a node refutes a suspicion about itself": Break(
+        PEERS, "not claim.supersedes(self.own)", "True"
+    ),
+    "a silent suspect is declared dead": Break(
+        PEERS, "now - peer.state_since >= self._timeout_s", "False"
+    ),
+    "dead peers are probed": Break(
+        PEERS, "DEAD_PROBES_PER_SWEEP = 2", "DEAD_PROBES_PER_SWEEP = 0"
+    ),
+    "a new node at an address replaces the old one": Break(
+        PEERS, "table.record_occupant(address, node_id, self._now())", "pass"
     ),
 }
 

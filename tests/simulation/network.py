@@ -1,187 +1,177 @@
 """A whole cluster in one thread, on a virtual clock and an unreliable network.
 
-The nodes are the real ones, without threads and sockets.  What a thread of a node does is a
-generator here, which yields the seconds that the thread waits:
+The nodes run the real membership and replication code; only threads and HTTP are replaced. All
+delays and faults derive from one seed, so every failure is reproducible:
 
-    def _sweep(self):
-        while True:
-            self.gossip.sweep()
-            yield 1.0
-
-All delays, losses and failures depend on one seed, so a run that fails can be repeated:
-
-    network = Network(seed=7, loss=0.1)
-    network.start("h1:1")
-    network.start("h2:1", seeds=["h1:1"])
-    network.run(5.0)
-    assert network.is_well()
+    with simulated_network(seed=7, loss=0.1) as network:
+        network.start("h1:1")
+        network.start("h2:1", seeds=["h1:1"])
+        assert network.run(5.0, until=network.is_healthy) < 5.0
 """
 
+import contextlib
 import dataclasses
-import heapq
 import itertools
 import random
-from collections.abc import Callable, Collection, Generator, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from math import inf
-from typing import TypeVar
 
-from counter.cluster.channel import PeerRefused, PeerUnreachable
-from counter.cluster.clocks import ClusterTime
-from counter.cluster.decoding import decode
-from counter.cluster.links import Link
-from counter.cluster.members import Members
-from counter.cluster.messages import Message, encode
+from counter.cluster.clocks import MAX_SKEW_S, ClusterClock
+from counter.cluster.joining import Readiness, Seeds
+from counter.cluster.restart import RestartState
 from counter.crdt.changes import Change
 from counter.crdt.identifiers import Dot, new_replica
 from counter.crdt.store import CounterStore
+from counter.protocol.channel import CONNECT_TIMEOUT_S, RetryPolicy
+from counter.protocol.codec import decode, encode
+from counter.protocol.errors import PeerDown, PeerError
+from counter.protocol.messages import Envelope
+from counter.protocol.rpc import Rpc
 from counter.runtime.config import Config
 from counter.runtime.waiters import Waiters
-from replication import Gossip
+from counter.runtime.workers import Sweeper
+from peers import Membership
+from replication import Replicator
+from tests.simulation.scheduler import Process, Scheduler
 
 DEFAULTS = Config()
-HEADS_SIZE = 197  # bytes of HTTP for each message: 268 for a request, 125 for an answer
-EPOCH_S = 1_765_843_200.0  # the true time when the simulation begins
-PLACES = ["h1:1", "h2:1", "h3:1"]
-
-Result = TypeVar("Result")
-Process = Generator[float, None, Result]  # yields the seconds that a thread waits
+HEADER_BYTES = 192  # the mean of a request's HTTP head (209 bytes) and a response's (174)
+EPOCH_S = 1_765_843_200.0  # the true Unix time when the simulation starts
 
 
-class Node:
-    """A process, from its start to its end.  `changes` are the contents of its data file."""
+@dataclasses.dataclass(frozen=True)
+class DataFile:
+    changes: Sequence[Change] = ()
+    metadata: dict = dataclasses.field(default_factory=dict)
+    is_copy: bool = False
+
+
+NO_FILE = DataFile()
+
+
+class Node(Process):
+    """One node from start to exit, assembled as in counter_server.py."""
 
     def __init__(
-        self, network: "Network", address: str, config: Config, changes: Iterable[Change]
+        self, network: "Network", address: str, config: Config, file: DataFile
     ) -> None:
+        super().__init__()
         self.network = network
         self.address = address
         self.config = config
-        self.alive = True
         self.stopping = False
-        self.paused_until = 0.0
+        self.unreplicated: int | None = None  # set by a graceful shutdown
 
         rng = network.rng
         self.counter = CounterStore(
             key_window_s=config.idempotency_window,
             new_replica=lambda: new_replica(rng.getrandbits),
         )
-        for change in changes:
+        for change in file.changes:
             self.counter.merge(change)
-        self.members = Members(config, config.advertise, rng)
-        self.gossip = Gossip(
-            config=config,
-            counter=self.counter,
-            members=self.members,
-            waiters=Waiters(),
-            rng=rng,
-            clock=lambda: network.now,
-            time=ClusterTime(steady=lambda: network.now, wall=self.wall),
+        previous = RestartState.from_metadata(file.metadata, is_copy=file.is_copy)
+        self.clock = ClusterClock(lambda: network.now, self.wall, previous.horizon)
+        seeds, transport = Seeds(config.peers), VirtualTransport(network, address)
+        self.rpc = Rpc(new_replica(rng.getrandbits), transport)
+        self.readiness = Readiness(seeds, config.join_timeout, self.clock.monotonic)
+        self.membership = Membership(
+            config, config.advertise, seeds, self.rpc, transport, self.clock, rng
         )
-        self._links = self.gossip.schedule.links
-        self._busy_workers = 0
-        self._wakes_at = inf  # when the next conversation is due
-        self.run(self._sweep())
-        self.run(self._resolve())
+        self.replicator = Replicator(
+            config,
+            self.counter,
+            self.membership,
+            self.readiness,
+            self.rpc,
+            Waiters(),
+            self.clock,
+            rng,
+        )
+        self.membership.restore(previous.members)
+        sweeper = Sweeper("housekeeping", config.heartbeat_interval, self.replicator.sweep)
+        for threads in (self.replicator, self.membership, sweeper):
+            network.spawn(self, threads.start)
+
+    @property
+    def id(self) -> str:
+        return self.membership.own.id
+
+    @property
+    def knows_time(self) -> bool:
+        """Whether the API would accept keyed and windowed increments."""
+        return self.readiness.has_heard_clocks and self.clock.is_known
+
+    @property
+    def has_right_time(self) -> bool:
+        return self.knows_time and abs(self.now() - self.network.true_time()) <= MAX_SKEW_S
 
     def wall(self) -> float:
         return self.network.true_time() + self.network.clock_errors.get(self.address, 0.0)
 
     def now(self) -> float:
-        """Return the time of the cluster, according to this node."""
-        return self.gossip.time.now()
+        """Return cluster time according to this node."""
+        return self.clock.now()
 
     def increment(self, name: str = "a", amount: int = 1) -> Dot:
-        """Increment a counter and return the dot."""
         dot = self.counter.increment(name, amount, self.now()).dot
         self.push_soon()
         return dot
 
     def push_soon(self) -> None:
-        """Send the latest increments soon."""
-        self.gossip.push_soon()
-        self.begin_conversations()
+        self.replicator.push_soon()
 
-    # The threads of a node.
-
-    def run(self, process: Process[None], delay_s: float = 0.0) -> None:
-        self.network.schedule(delay_s, self, process)
-
-    def _sweep(self) -> Process[None]:
-        while True:
-            self.gossip.sweep()
-            self._links.sweep(self.network.now)
-            yield self.config.heartbeat_interval * self.network.rng.uniform(0.9, 1.1)
-
-    def _resolve(self) -> Process[None]:
-        joining = self.gossip.joining
-        interval_s = 10 * self.config.heartbeat_interval
-        while True:
-            for seed in self.config.peers:
-                addresses = self.network.names.get(seed, [seed])
-                self.gossip.schedule.resolved(seed, addresses)
-            yield interval_s if joining.is_ready else 1.0
+    def save(self) -> DataFile:
+        """Return what the node's data file would contain now."""
+        state = RestartState.capture(self.membership.members(), self.clock.horizon())
+        return DataFile(list(self.counter.changes_since({})), state.to_metadata())
 
     def stop(self) -> None:
-        """Stop in order.  This takes some time."""
+        """Start a graceful shutdown, which takes some virtual time."""
         self.stopping = True
-        self.run(self._stop())
+        self.network.spawn(self, self._shut_down)
 
-    def _stop(self) -> Process[None]:
-        yield from self._wait_for_peers(self.gossip.stop_counting())
-        yield from self._wait_for_peers(self.gossip.leave())
+    def _shut_down(self) -> None:
+        self.unreplicated = self.replicator.drain(self.config.drain_timeout)
         self.alive = False
 
-    def _wait_for_peers(self, since: float) -> Process[None]:
-        """Wait until the peers have everything, or for a timeout."""
-        while self.network.now < since + self.config.drain_timeout:
-            holders = self.gossip.have_all(since)
-            if len(holders) >= len(self.members.active(self.config.fanout)):
-                return
-            yield 0.05
 
-    # Conversations, as the retry workers have them.
+class VirtualTransport:
+    """Stands in for Transport, including the retries that urllib3 would make."""
 
-    def begin_conversations(self) -> None:
-        """Begin the conversations that are due, and wake up when the next one is."""
-        now = self.network.now
-        while self._busy_workers < self.config.retry_workers:
-            link, wait_s = self._links.next(now)
-            if link is None:
-                self._wake_up_at(now + wait_s)
-                return
-            self._busy_workers += 1
-            self.network.resume(self, self._converse(link))
+    def __init__(self, network: "Network", address: str) -> None:
+        self._network = network
+        self._address = address
+        self._routes: dict[str, str] = {}  # a connection stays with one backend of a balancer
+        self._disconnected_at: dict[str, float] = {}
 
-    def _wake_up_at(self, time: float) -> None:
-        is_planned = self.network.now < self._wakes_at <= time
-        if time < inf and not is_planned:
-            self._wakes_at = time
-            self.run(do_nothing(), time - self.network.now)
+    def send(self, address: str, request: Envelope, policy: RetryPolicy) -> Envelope:
+        network, retry = self._network, policy.retry
+        started_at = network.now
+        backend = network.rng.choice(network.balancers.get(address, [address]))
+        route = (self._address, self._routes.setdefault(address, backend))
+        for attempt in itertools.count():
+            try:
+                return network.exchange(route, request, policy.read_timeout_s)
+            except PeerError:
+                is_aborted = self._disconnected_at.get(address, -inf) > started_at
+                is_overdue = network.now > started_at + policy.deadline_s
+                if attempt == retry.total or is_aborted or is_overdue:
+                    raise
+            network.sleep(min(retry.backoff_factor * 2**attempt, retry.max_delay_s))
 
-    def _converse(self, link: Link) -> Process[None]:
-        schedule = self.gossip.schedule
-        target = self.network.find(link.address)
-        conversation = schedule.begin(link)
-        try:
-            request = conversation.begin()
-            while request is not None:
-                answer = yield from self.network.send(self, target, link.address, request)
-                self.members.locate(self.address)  # the connection shows it
-                request = conversation.react(answer)
-        except (OSError, ValueError) as error:
-            schedule.failed(link, error)
-        else:
-            schedule.finish(link, conversation)
-        self._busy_workers -= 1
+    def disconnect(self, address: str) -> None:
+        self._routes.pop(address, None)
+        self._disconnected_at[address] = self._network.now
+
+    def resolve(self, seed: str) -> list[str]:
+        return self._network.names.get(seed, [seed])
+
+    def local_address(self, _peer_address: str) -> str:
+        return self._address
 
 
-def do_nothing() -> Process[None]:
-    """Return a process that ends at once.  After it, the node looks what is due."""
-    yield from ()
-
-
-class Network:
-    """Carry messages late or never, and keep the time."""
+class Network(Scheduler):
+    """Delivers messages late, twice or never."""
 
     def __init__(
         self,
@@ -191,25 +181,23 @@ class Network:
         delay_s: float = 0.01,
         config: Config = DEFAULTS,
     ) -> None:
+        super().__init__()
         self.rng = random.Random(seed)
-        self.now = 0.0
         self.loss = loss  # the probability that a message is lost
-        self.repeat = repeat  # the probability that a request arrives once more, and late
+        self.repeat = repeat  # the probability that a request arrives again later
         self.delay_s = delay_s
-        self.encoded = 1.0  # the share of the messages that are turned into JSON and back
+        self.encoded = 1.0  # the fraction of messages that go through JSON
         self.config = config
 
-        self.nodes: dict[str, Node] = {}  # {address: the latest process there}
-        self.ended: list[Node] = []  # the earlier processes there
-        self.names: dict[str, list[str]] = {}  # {name: its addresses}
-        self.balancers: dict[str, list[str]] = {}  # {address: the addresses behind it}
+        self.nodes: dict[str, Node] = {}  # the latest process at each address
+        self.replaced: list[Node] = []  # earlier processes
+        self.names: dict[str, list[str]] = {}  # DNS
+        self.balancers: dict[str, list[str]] = {}  # the backends behind an address
         self.cut_links: set[tuple[str, str]] = set()  # {(from, to)}
-        self.clock_errors: dict[str, float] = {}  # {address: by how much it is ahead}
+        self.clock_errors: dict[str, float] = {}  # seconds ahead, by address
 
         self.bytes = 0  # of all encoded messages
-        self.largest = 0  # bytes of the largest message
-        self._events: list[tuple[float, int, Node, Process[None]]] = []  # a heap
-        self._event_number = itertools.count()
+        self.largest = 0  # bytes in the largest message
 
     # Nodes.
 
@@ -218,167 +206,116 @@ class Network:
         address: str,
         seeds: Iterable[str] = (),
         advertise: str | None = None,
-        changes: Iterable[Change] = (),
+        file: DataFile = NO_FILE,
     ) -> Node:
-        """Start a node.  `advertise` is the address that it tells to others."""
-        if advertise is None:
-            advertise = address
+        """Start a node, which advertises its real address unless told otherwise."""
+        advertise = address if advertise is None else advertise
         config = dataclasses.replace(self.config, peers=tuple(seeds), advertise=advertise)
         if address in self.nodes:
-            self.ended.append(self.nodes[address])
-        self.nodes[address] = Node(self, address, config, changes)
+            self.replaced.append(self.nodes[address])
+        self.nodes[address] = Node(self, address, config, file)
         return self.nodes[address]
 
     def kill(self, address: str) -> None:
         self.nodes[address].alive = False
 
+    def shut_down(self, address: str) -> float:
+        """Stop a node gracefully, wait for it to exit, and return how long that took."""
+        node = self.nodes[address]
+        node.stop()
+        return self.run(inf, until=lambda: not node.alive)
+
     def alive(self) -> list[Node]:
         return [node for node in self.nodes.values() if node.alive]
 
-    def split(self, *groups: Collection[str]) -> None:
-        """Divide the network into groups of addresses and the rest.
+    def partition(self, group: Collection[str]) -> None:
+        """Separate a group of addresses from all others, replacing any earlier cuts."""
+        self.heal()
+        for one, other in itertools.product(group, self.nodes.keys() - group):
+            self.cut_links |= {(one, other), (other, one)}
 
-        Without groups, repair all links.
-        """
+    def heal(self) -> None:
         self.cut_links.clear()
-        for group in groups:
-            for one, other in itertools.product(group, self.nodes.keys() - group):
-                self.cut_links |= {(one, other), (other, one)}
 
     # Time.
 
     def true_time(self) -> float:
-        """Return the seconds since 1970."""
         return EPOCH_S + self.now
 
-    def schedule(self, delay_s: float, node: Node, process: Process[None]) -> None:
-        """Continue a process of a node after some time."""
-        event = (self.now + delay_s, next(self._event_number), node, process)
-        heapq.heappush(self._events, event)
-
     def run(
-        self, seconds: float, until: Callable[[], bool] | None = None, step_s: float = 0.05
+        self, seconds: float, until: Callable[[], object] | None = None, step_s: float = 0.05
     ) -> float:
-        """Let time pass.
-
-        With a condition, stop as soon as it is true, and return how long this took.  Returns
-        infinity if the condition is false in the end.
-        """
-        began_at = self.now
-        end = self.now + seconds
-        if until is None:
-            self._run_processes(end)
-            return inf
-        while True:
-            if until():
-                return self.now - began_at
+        """Let time pass. Return how long `until` took to become true, or else infinity."""
+        started_at, end = self.now, self.now + seconds
+        while until is None or not until():
+            self.run_until(min(self.now + step_s, end) if until else end)
             if self.now >= end:
                 return inf
-            self._run_processes(min(self.now + step_s, end))
-
-    def _run_processes(self, end: float) -> None:
-        while self._events and self._events[0][0] <= end:
-            time, _, node, process = heapq.heappop(self._events)
-            self.now = max(self.now, time)
-            if not node.alive:
-                continue
-            if node.paused_until > time:
-                self.schedule(node.paused_until - self.now, node, process)
-                continue
-            self.resume(node, process)
-            node.begin_conversations()
-        self.now = end
-
-    def resume(self, node: Node, process: Process[None]) -> None:
-        """Run a process of a node until it waits or ends."""
-        wait_s = next(process, None)
-        if wait_s is not None:
-            self.schedule(wait_s, node, process)
+        return self.now - started_at
 
     # Messages.
 
-    def find(self, address: str) -> Node | None:
-        """Return the node to which an address leads now, or None if there never was one."""
-        behind = self.balancers.get(address, [address])
-        return self.nodes.get(self.rng.choice(behind))
-
-    def send(
-        self, sender: Node, target: Node | None, address: str, request: Message
-    ) -> Process[Message]:
-        """Carry a request to a node at an address, and return its answer.
-
-        Raises the same exceptions as Channel.post().
-        """
-        if target is None or self._is_cut(sender, address):
-            yield self.config.heartbeat_interval
-            raise PeerUnreachable
-        yield self._delay_s()
+    def exchange(
+        self, route: tuple[str, str], request: Envelope, timeout_s: float
+    ) -> Envelope:
+        """Make one attempt to carry a request along (from, to) and its response back."""
+        self.sleep(self._latency_s())
+        target = self.nodes.get(route[1])
+        if target is None or route in self.cut_links:
+            self.sleep(CONNECT_TIMEOUT_S)
+            raise PeerError("unreachable")
         if not target.alive:
-            raise PeerRefused
-        request = self._copy(request)
+            raise PeerDown("refused")
+        request = self._transmit(request)
         if self.rng.random() < self.repeat:
-            target.run(self._deliver_late(target, request), self.rng.uniform(0, 20))
+            self.spawn(target, lambda: target.rpc.dispatch(request), self.rng.uniform(0, 20))
         if target.paused_until > self.now:
-            target.run(self._deliver_late(target, request))
-        elif not self._is_lost(sender, address):
-            answer = target.gossip.answer(request)
-            target.begin_conversations()
-            if not self._is_lost(sender, address):
-                yield self._delay_s()
-                return self._copy(answer)
-        yield self.config.heartbeat_interval
-        raise TimeoutError
+            self.spawn(target, lambda: target.rpc.dispatch(request))
+        elif self.rng.random() >= self.loss:
+            response = target.rpc.dispatch(request)
+            if self.rng.random() >= self.loss:
+                self.sleep(self._latency_s())
+                return self._transmit(response)
+        self.sleep(timeout_s)
+        raise PeerError("timed out")
 
-    def _deliver_late(self, target: Node, request: Message) -> Process[None]:
-        """Deliver a request whose sender does not wait for the answer any more."""
-        target.gossip.answer(request)
-        yield from ()
-
-    def _is_cut(self, sender: Node, address: str) -> bool:
-        return (sender.address, address) in self.cut_links
-
-    def _is_lost(self, sender: Node, address: str) -> bool:
-        return self._is_cut(sender, address) or self.rng.random() < self.loss
-
-    def _delay_s(self) -> float:
+    def _latency_s(self) -> float:
         return self.delay_s * (self.rng.uniform(0.5, 1.0) + self.rng.expovariate(5))
 
-    def _copy(self, message: Message) -> Message:
-        """Return what arrives.  Nodes never change a message, so most need no real copy."""
+    def _transmit(self, envelope: Envelope) -> Envelope:
+        """Return what arrives. Nodes never modify a message, so most can skip the codec."""
         if self.rng.random() >= self.encoded:
-            return message
-        body = encode(message)
-        self.bytes += len(body) + HEADS_SIZE
+            return envelope
+        body = encode(envelope)
+        self.bytes += len(body) + HEADER_BYTES
         self.largest = max(self.largest, len(body))
-        return decode(body)
+        return decode(body, type(envelope.message))
 
     # Conditions.
 
-    def agrees(self) -> bool:
-        """Return whether all nodes hold the same counts."""
-        first, *others = [node.counter.contents() for node in self.alive()]
-        return all(vector == first for vector in others)
+    def counts_agree(self) -> bool:
+        """Return whether all nodes have the same increments and cancellations."""
+        stores = [node.counter for node in self.alive()]
+        first, *others = [(store.vector(), store.cancellation_log()[1]) for store in stores]
+        return all(other == first for other in others)
 
-    def knows_itself(self) -> bool:
-        """Return whether the active peers of every node are exactly the other nodes."""
-        ids = {node.members.own.id for node in self.alive()}
-        for node in self.alive():
-            active = {peer.member.id for peer in node.members.active()}
-            if active != ids - {node.members.own.id}:
-                return False
-        return True
+    def members_agree(self) -> bool:
+        """Return whether every node's active peers are exactly the other running nodes."""
+        ids = {node.id for node in self.alive()}
+        return all(
+            {node.id, *(peer.id for peer in node.membership.active())} == ids
+            for node in self.alive()
+        )
 
-    def is_well(self) -> bool:
-        """Return whether all nodes are ready, know each other and hold the same counts."""
-        if not self.agrees() or not self.knows_itself():
-            return False
-        return all(node.gossip.joining.is_ready for node in self.alive())
+    def is_healthy(self) -> bool:
+        """Return whether all nodes are ready and agree on the members and the counts."""
+        is_joining = any(node.readiness.is_joining for node in self.alive())
+        return not is_joining and self.members_agree() and self.counts_agree()
 
 
-def start_cluster(seed: int) -> Network:
-    """Return a network with nodes at PLACES, which know each other."""
-    network = Network(seed)
-    for place in PLACES:
-        network.start(place, PLACES)
-    network.run(3.0)
-    return network
+@contextlib.contextmanager
+def simulated_network(seed: int, **options) -> Iterator[Network]:
+    """Yield an empty Network. Real nodes must not be started while it exists."""
+    network = Network(seed, **options)
+    with network.installed():
+        yield network

@@ -1,28 +1,29 @@
 #!/usr/bin/env python3
-"""Simulate whole clusters on a virtual clock, and let everything go wrong.
+"""Runs clusters through random schedules of requests and faults.
 
-    python simulation.py SCHEDULES FIRST_SEED
+    python tests/simulation/schedule.py SCHEDULES FIRST_SEED
 
-Messages are lost, repeated and late.  Links break.  Nodes crash, pause, stop in order and
-join.  They start without a file, with their own file, or with an old file of any node.  A
-minority of the clocks is wrong.  Clients repeat requests under their keys at any node.
+Each schedule draws a seed topology. Messages are lost, duplicated and delayed, and links fail.
+Nodes crash, pause, shut down and restart, at the same address or a new one, with no data file,
+their own, or an old backup. One machine has a wrong clock. Clients retry at any node. Rolling
+restarts and a few other operations follow once the faults have stopped.
 
-Every node must always show the sum of the increments that it holds, and count each request
-once.  In the end all nodes must agree.
+At all times, each node must show the sum of the increments that it has applied, counting each
+request once. In the end, all nodes must agree.
 """
 
 import logging
 import random
 import sys
 from collections.abc import Collection
+from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
-from typing import NamedTuple
+from unittest import mock
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from counter.cluster import conversation, exchange
-from counter.crdt.changes import Change
+from counter.protocol.messages import State
 from counter.runtime.config import Config
 from tests.simulation.clients import (
     KEY_WINDOW_S,
@@ -32,20 +33,30 @@ from tests.simulation.clients import (
     Clients,
     Request,
 )
-from tests.simulation.network import Network, Node
+from tests.simulation.network import EPOCH_S, NO_FILE, DataFile, Network, Node
 
+# Long intervals let keys and windows expire without simulating too many heartbeats.
 CONFIG = Config(
     heartbeat_interval=20.0,
     peer_timeout=60.0,
     join_timeout=30.0,
+    retry_backoff_max=100.0,
+    retry_workers=3,
     idempotency_window=KEY_WINDOW_S,
 )
-SETTLE_S = 600.0  # in which a cluster becomes well after all faults
+PEER_CONSTANTS = {"SEED_RETRY_S": 30.0, "RESOLVE_INTERVAL_S": 200.0, "WORKERS": 4}
+PAGE_ITEMS = 9  # so that even short deltas need several pages
+SETTLE_S = 600.0  # for a cluster to recover after the last fault
+HOURLY = "hourly@1h"  # outlives a schedule, unless a wrong clock expires it
 
-# With these limits, short histories are already sent in pages.
-exchange.MAX_PUSH = 6
-exchange.MAX_PAGE = 9
-conversation.MAX_PAGE = 9
+# The seeds of machine `index` among `size`. In the first three, machine 0 has none.
+TOPOLOGIES = {
+    "chain": lambda index, size, rng: range(index)[-1:],
+    "star": lambda index, size, rng: range(index)[:1],
+    "tree": lambda index, size, rng: rng.sample(range(index), min(index, 1)),
+    "ring": lambda index, size, rng: [(index + 1) % size],
+    "mesh": lambda index, size, rng: range(size),
+}
 
 NAMES = [*PLAIN_NAMES, SERIES]
 KEYS = [f"key-{number}" for number in range(6)]
@@ -54,12 +65,14 @@ AMOUNTS = (-3, -1, 1, 2, 5)
 CLOCK_ERRORS_S = (0, -3, 50, -50, 400, -400, 1e7, -1e7)  # of the wrong clocks
 
 
-class DataFile(NamedTuple):
-    changes: list[Change]
-    node_id: str  # of the last node that used it
+@dataclass(eq=False)
+class Machine:
+    """Where one node after another runs."""
 
-
-NO_FILE = DataFile([], "")
+    name: str  # resolves to its current address
+    address: str
+    seeds: list[str]
+    file: DataFile = NO_FILE
 
 
 class Simulation:
@@ -78,25 +91,25 @@ class Simulation:
         self.clients = Clients()
 
         size = self.random.choice((2, 3, 3, 3, 4))
-        self.addresses = [f"h{number}:1" for number in range(size)]
-        self.wrong_clock = self.random.choice(self.addresses)
-        self.lost: dict[tuple[Node, str], int] = {}  # {(node, id of a peer): incarnation}
-        self.files: dict[str, DataFile] = {}  # {address: the data file there}
-        self.backups: list[DataFile] = [NO_FILE]
-        for address in self.addresses:
-            self.start(address)
+        topology = self.random.choice(list(TOPOLOGIES.values()))
+        self.machines = []
+        for index in range(size):
+            seeds = [f"m{other}:1" for other in topology(index, size, self.random)]
+            self.machines.append(Machine(f"m{index}:1", f"h{index}:1", seeds))
+        self.wrong_clock = self.random.choice(self.machines)
+        self.dead: dict[tuple[Node, str], int] = {}  # incarnations by (observer, peer id)
+        self.backups = [NO_FILE]
 
-        # In calm schedules keys grow old; in others hardly any node does.
+        # In calm schedules keys have time to expire; in others, few nodes live that long.
         self.restart_weight = self.random.choice((0.3, 1, 3))
 
     def running_nodes(self) -> list[Node]:
-        """Return the nodes that answer clients."""
-        nodes = []
-        for node in self.network.alive():
-            is_paused = node.paused_until > self.network.now
-            if not node.stopping and not is_paused:
-                nodes.append(node)
-        return nodes
+        """Return the nodes that respond to clients."""
+        nodes, now = self.network.alive(), self.network.now
+        return [node for node in nodes if not node.stopping and node.paused_until <= now]
+
+    def node_on(self, machine: Machine) -> Node:
+        return self.network.nodes[machine.address]
 
     # Clients.
 
@@ -137,52 +150,33 @@ class Simulation:
             node = self.random.choice(nodes)
             self.clients.send(node, request)
 
-    # Nodes start and end.
+    # Starting and stopping nodes.
 
-    def start(self, address: str, file: DataFile = NO_FILE) -> None:
-        """Start a node with a data file.
+    def start(self, machine: Machine, file: DataFile = NO_FILE, *extra_seeds: str) -> Node:
+        self.network.names[machine.name] = [machine.address]
+        advertise = self.random.choice(("", machine.address))
+        return self.network.start(
+            machine.address, [*machine.seeds, *extra_seeds], advertise, file
+        )
 
-        It can reach one other node at first.  A node that starts behind a broken link cannot
-        know that others have counted the same requests, or that its clock is wrong.
-        """
-        seeds = {self.addresses[0], self.random.choice(self.addresses)}
-        others = self.running_nodes()
-        if others:
-            other = self.random.choice(others)
-            seeds.add(other.address)
-            self.network.cut_links -= {(address, other.address), (other.address, address)}
-        else:
-            self.network.clock_errors.clear()
-        advertise = self.random.choice(("", address))  # without it, the node finds it out
-        node = self.network.start(address, sorted(seeds), advertise, file.changes)
-        node.members.predecessor = file.node_id
-        if not others:
-            return
-
-        def have_met() -> bool:
-            """Return whether the other node knows this one, and this one knows its clock."""
-            is_known = other.members.get(node.members.own.id) is not None
-            return is_known and node.gossip.time.tell() != {}
-
-        if self.network.run(60.0, have_met) == inf:
-            self.network.kill(address)
+    def move(self, machine: Machine) -> None:
+        """Give a machine a new address, as happens to a pod."""
+        errors = self.network.clock_errors
+        previous, machine.address = machine.address, f"h{len(self.network.nodes)}:2"
+        errors[machine.address] = errors.pop(previous, 0.0)
 
     def have_met(self) -> bool:
         """Return whether every node knows all others, even if it cannot reach them now."""
-        ids = {node.members.own.id for node in self.network.alive()}
-        for node in self.network.alive():
-            known = {peer.member.id for peer in node.members.known()}
-            if not ids <= known | {node.members.own.id}:
-                return False
-        return True
+        nodes = self.network.alive()
+        return all(one is other or knows(one, other) for one in nodes for other in nodes)
 
-    def end_node(self) -> None:
-        """Let a node crash or stop in order.
+    def stop_node(self) -> None:
+        """Crash a node or shut it down gracefully.
 
-        All nodes must have heard of each other.  Otherwise, the only node that knows two
-        others could end, and these would forget keys that they need when they meet.
+        All nodes must have met first. Otherwise the only node that knows two others could
+        exit, and those two would expire keys that they need when they find each other.
         """
-        took_s = self.network.run(60.0, self.have_met)
+        took_s = self.network.run(60.0, self.have_met, step_s=1.0)
         nodes = self.running_nodes()
         if not nodes or took_s == inf:
             return
@@ -192,151 +186,254 @@ class Simulation:
         else:
             node.stop()
 
-    def start_node(self) -> None:
-        """Start a node again, with its own file, an old file of any node, or both."""
-        nodes = self.network.nodes.values()
-        ended = [node.address for node in nodes if not node.alive]
-        is_reachable = len(self.running_nodes()) > 0 or len(ended) == len(nodes)
-        if not ended or not is_reachable:
+    def restart_node(self) -> None:
+        """Restart a node with no file, its own file, a backup of any node, or both merged.
+
+        It can reach at least one running node at first. A node that has never met the others
+        cannot know that they have counted the same requests.
+        """
+        down = [machine for machine in self.machines if not self.node_on(machine).alive]
+        others = self.running_nodes()
+        if not down or (not others and self.network.alive()):
             return
-        address = self.random.choice(ended)
-        own_file = self.files.get(address, NO_FILE)
+        machine = self.random.choice(down)
         backup = self.random.choice(self.backups)
-        merged_file = DataFile(own_file.changes + backup.changes, own_file.node_id)
-        file = self.random.choice((NO_FILE, own_file, backup, merged_file))
+        merged = replace(machine.file, changes=[*machine.file.changes, *backup.changes])
+        file = self.random.choice((NO_FILE, machine.file, backup, merged))
         if self.clients.would_count_twice(file.changes, self.network.true_time()):
             return
-        self.start(address, file)
-        # Clients use the node at once, while it receives the changes of the others.
-        for _ in range(3):
+        if self.random.random() < 0.2:
+            self.move(machine)
+        if others:
+            other = self.random.choice(others)
+            route = (machine.address, other.address)
+            self.network.cut_links -= {route, route[::-1]}
+            node = self.start(machine, file, other.address)
+            if (
+                self.network.run(60.0, lambda: knows(other, node) and knows(node, other))
+                == inf
+            ):
+                self.network.kill(node.address)
+                return
+        else:
+            self.network.clock_errors.clear()
+            node = self.start(machine, file)
+        for _ in range(3):  # clients use the node while it is still catching up
             self.network.run(self.random.choice((0, 0.05, 0.5)))
-            self.clients.send(self.network.nodes[address], self.create_request())
+            self.clients.send(node, self.create_request())
             self.check(self.network.alive())
 
     def save(self) -> None:
-        """Save the changes of a node to its data file."""
-        nodes = self.running_nodes()
-        if nodes:
-            node = self.random.choice(nodes)
-            changes = node.counter.changes_since({})
-            file = DataFile(changes, node.members.own.id)
-            self.files[node.address] = file
-            self.backups.append(file._replace(node_id=""))  # a copy, so the node may still run
+        """Write a node's data file and keep a backup of it."""
+        machine = self.random.choice(self.machines)
+        if self.node_on(machine) in self.running_nodes():
+            machine.file = self.node_on(machine).save()
+            self.backups.append(replace(machine.file, is_copy=True))
 
     # Other faults.
 
     def pause(self) -> None:
-        nodes = self.running_nodes()
-        if nodes:
+        if nodes := self.running_nodes():
             node = self.random.choice(nodes)
             node.paused_until = self.network.now + self.random.choice((1, 20, 200))
 
     def cut(self) -> None:
-        """Divide the network, or cut one link in one direction."""
+        """Partition the network, or cut one link in one direction."""
+        addresses = [machine.address for machine in self.machines]
+        self.random.shuffle(addresses)
         if self.random.random() < 0.5:
-            size = self.random.randrange(1, len(self.addresses))
-            self.network.split(self.random.sample(self.addresses, size))
+            self.network.partition(addresses[: self.random.randrange(1, len(addresses))])
         else:
-            one, other = self.random.sample(self.addresses, 2)
-            self.network.cut_links.add((one, other))
-
-    def repair(self) -> None:
-        self.network.split()
+            self.network.cut_links.add((addresses[0], addresses[1]))
 
     def set_clock(self) -> None:
-        """Set the wrong clock, unless the node there has not met any other clock."""
-        if self.network.nodes[self.wrong_clock].gossip.time.tell():
-            self.network.clock_errors[self.wrong_clock] = self.random.choice(CLOCK_ERRORS_S)
+        self.network.clock_errors[self.wrong_clock.address] = self.random.choice(
+            CLOCK_ERRORS_S
+        )
 
-    def rest(self) -> None:
-        """Let nothing happen for a while."""
+    def idle(self) -> None:
         self.network.run(self.random.uniform(0, 3 * KEY_WINDOW_S))
 
     # The schedule.
 
-    def run(self, steps: int = 150) -> None:
-        """Let random events happen, repair everything, and check that all nodes agree."""
+    def run(self) -> None:
+        """Run the schedule. Raises AssertionError if a guarantee is violated."""
+        with (
+            self.network.installed(),
+            mock.patch.multiple("peers", **PEER_CONSTANTS),
+            mock.patch("counter.cluster.sync.MAX_PAGE_ITEMS", PAGE_ITEMS),
+        ):
+            for machine in self.machines:
+                self.start(machine)
+            self.await_agreement()
+            self.inject_faults()
+            self.recover()
+            operations = (self.rolling_restart, self.boot_in_isolation, self.cycle_wrong_clock)
+            self.random.choice(operations)()
+            self.lose_node()
+
+    def inject_faults(self, steps: int = 150) -> None:
         weights = {
             self.count: 30,
             self.request: 20,
             self.save: 3,
-            self.end_node: self.restart_weight,
-            self.start_node: 2 * self.restart_weight,
+            self.stop_node: self.restart_weight,
+            self.restart_node: 2 * self.restart_weight,
             self.pause: 1,
             self.cut: 2,
-            self.repair: 2,
+            self.network.heal: 2,
             self.set_clock: 2,
-            self.rest: 2,
+            self.idle: 2,
         }
-        events = list(weights)
-        for event in self.random.choices(events, list(weights.values()), k=steps):
+        for event in self.random.choices(list(weights), list(weights.values()), k=steps):
             event()
             self.network.run(self.random.choice((0, 0, 0.1, 1, 10)))
-            nodes = self.network.alive()
-            if nodes:
+            if nodes := self.network.alive():
                 self.check([self.random.choice(nodes)])
-        self.heal()
-        self.lose_node()
 
-    def heal(self) -> None:
-        """Repair everything.  Then all nodes must find together, and hold all changes."""
-        self.network.loss = 0.0
-        self.network.split()
-        while len(self.running_nodes()) < len(self.addresses):
-            self.start_node()
+    def recover(self) -> None:
+        """Repair the network and the clocks, and restart whatever is down."""
+        self.network.loss, self.network.delay_s = 0.0, 0.01
+        self.network.heal()
+        self.network.clock_errors.clear()
+        while len(self.running_nodes()) < len(self.machines):
+            self.restart_node()
             self.network.run(1.0)
+        self.network.run(3 * CONFIG.heartbeat_interval)
         self.await_agreement()
+
+    def rolling_restart(self) -> None:
+        """Restart all nodes without files, in any order, each once the last one is ready."""
+        dots = []
+        for machine in self.random.sample(self.machines, len(self.machines)):
+            dots.append(self.node_on(machine).increment("restarts"))
+            self.network.shut_down(machine.address)
+            if self.random.random() < 0.3:
+                self.move(machine)
+            self.await_ready(self.start(machine))
+        self.await_agreement()
+        for node in self.network.alive():
+            assert all(map(node.counter.has_applied, dots)), "a rolling restart lost counts"
+
+    def boot_in_isolation(self) -> None:
+        """Reboot a machine from its file, with a wrong clock and without a network."""
+        machine = self.wrong_clock
+        self.node_on(machine).counter.increment(HOURLY, 1, EPOCH_S)
+        self.network.shut_down(machine.address)
+        self.network.partition([machine.address])
+        self.set_clock()
+        node = self.start(machine, self.node_on(machine).save())
+        assert not (machine.seeds and node.knows_time), "the clock was trusted too early"
+        self.network.run(CONFIG.join_timeout + 2 * CONFIG.heartbeat_interval)
+        assert len(node.membership.dead()) >= len(self.machines) - 1, "peers were forgotten"
+        self.recover()
+        self.check_time()
+
+    def cycle_wrong_clock(self) -> None:
+        """Restart the machine with the wrong clock at new addresses, then remove it."""
+        machine = self.wrong_clock
+        self.node_on(machine).counter.increment(HOURLY, 1, EPOCH_S)
+        self.network.shut_down(machine.address)
+        self.set_clock()
+        for _ in self.machines:
+            self.move(machine)
+            self.await_ready(self.start(machine, NO_FILE, self.running_nodes()[0].address))
+            self.network.run(1.0)
+            self.network.shut_down(machine.address)
+        self.network.run(CONFIG.heartbeat_interval)
+        self.check_time()
+        self.recover()
 
     def lose_node(self) -> None:
-        """End a node for good, and separate the others for a while."""
-        self.network.kill(self.addresses[0])
-        self.network.split(self.addresses[:2])
-        self.network.run(2 * CONFIG.peer_timeout)
+        """Crash a node, partition the others for a while, and then replace it."""
+        addresses = [machine.address for machine in self.machines]
+        self.network.kill(addresses[0])
+        self.network.partition(addresses[:2])
+        self.network.run(3 * CONFIG.peer_timeout)
+        assert not self.node_on(self.machines[1]).membership.active(), (
+            "a silent peer is active"
+        )
         self.check(self.network.alive())
-        self.network.split()
+        self.network.heal()
         self.await_agreement()
+        newcomer = self.start(self.machines[0], NO_FILE, addresses[1])
+        self.await_agreement()
+        self.network.run(CONFIG.peer_timeout)
+        dead = [peer.address for peer in newcomer.membership.dead()]
+        assert newcomer.address not in dead, "a replaced node is still expected back"
+
+    def await_ready(self, node: Node) -> None:
+        assert self.network.run(SETTLE_S, lambda: not node.readiness.is_joining) < inf
 
     def await_agreement(self) -> None:
-        """Wait until all nodes know each other, and hold and show the same."""
-        held = {node: node.counter.contents() for node in self.network.alive()}
-        took_s = self.network.run(SETTLE_S, self.network.is_well, step_s=1.0)
-        assert took_s < inf, "the nodes do not agree"
-        for node in self.network.alive():
-            vector = node.counter.contents()
-            for name, end in held[node].items():
-                assert vector.get(name, 0) >= end, "a change is lost"
+        """Wait until all nodes agree on the members and the counts."""
+        before = {node: node.counter.vector() for node in self.network.alive()}
+        took_s = self.network.run(SETTLE_S, self.network.is_healthy, step_s=1.0)
+        assert took_s < inf, "the nodes do not converge"
+        for node, vector in before.items():
+            assert all(map(node.counter.has_applied, vector.items())), "increments were lost"
         self.check(self.network.alive())
 
-    # What must always be true.
+    # Invariants.
 
     def check(self, nodes: Collection[Node]) -> None:
-        processes = [*self.network.ended, *self.network.nodes.values()]
+        processes = [*self.network.replaced, *self.network.nodes.values()]
+        by_id = {process.id: process for process in processes}
         for node in nodes:
             self.clients.check(node)
-            self.clients.check_acks(node, processes)
-            self.check_members(node, processes)
+            self.check_acks(node, by_id)
+            self.check_members(node, by_id)
+            self.check_clock(node)
         self.check_writers()
 
+    def check_acks(self, node: Node, processes: dict[str, Node]) -> None:
+        """Peers have applied whatever the node believes they have acknowledged."""
+        dot = node.counter.last_dot()
+        for peer in node.membership.active():
+            if dot and node.replicator.count_unacked(peer.id) == 0:
+                assert processes[peer.id].counter.has_applied(dot), "an ack was made up"
+
     def check_writers(self) -> None:
-        """Check that no two nodes write to the same replica, or will do so later."""
+        """No two nodes write to the same replica, or are entitled to do so later."""
         writers: list[str] = []
         for node in self.network.alive():
             replicas = {node.counter.replica, *node.counter._spares}
             writers += [replica for replica in replicas if replica]
-        assert len(set(writers)) == len(writers), "two nodes may write to one replica"
+        assert len(set(writers)) == len(writers), "a replica has two writers"
 
-    def check_members(self, node: Node, processes: list[Node]) -> None:
-        """Check that only a peer itself can refute that it has failed."""
-        entries = [process.members.own for process in processes]
-        incarnations = {entry.id: entry.incarnation for entry in entries}
-        for peer in node.members.known():
-            id = peer.member.id
-            incarnation = peer.member.incarnation
-            assert incarnation <= incarnations[id], "another node has refuted a suspicion"
-            if peer.lost:
-                self.lost[node, id] = incarnation
-            elif (node, id) in self.lost:
-                assert incarnation > self.lost[node, id], "a lost peer is active again"
+    def check_members(self, node: Node, processes: dict[str, Node]) -> None:
+        """Only a peer itself can refute that it has failed."""
+        for peer in node.membership.known():
+            own = processes[peer.id].membership.own
+            assert peer.incarnation <= own.incarnation, "a third node refuted a suspicion"
+            if peer.state is State.DEAD:
+                self.dead[node, peer.id] = peer.incarnation
+            else:
+                assert peer.incarnation > self.dead.get((node, peer.id), 0), (
+                    "gossip revived a peer"
+                )
+
+    def check_clock(self, node: Node) -> None:
+        """A node uses the wrong time only if its own clock is wrong and it has no other."""
+        if node.knows_time and not node.has_right_time:
+            assert node.address == self.wrong_clock.address, (
+                "a wrong clock misled another node"
+            )
+            has_other_clock = any(
+                node.clock.skew(peer.id) for peer in node.membership.active()
+            )
+            assert not has_other_clock, "a node trusts its own clock over the others"
+
+    def check_time(self) -> None:
+        """Once the wrong clock is gone, it has left no trace."""
+        for node in self.network.alive():
+            assert node.has_right_time, "the cluster time has not recovered"
+            assert node.counter.value(HOURLY, EPOCH_S) == 1, "a wrong clock destroyed counts"
+
+
+def knows(node: Node, other: Node) -> bool:
+    peer = node.membership.get(other.id)
+    return peer is not None and peer.state is not State.LEFT
 
 
 def main() -> None:

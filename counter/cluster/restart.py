@@ -1,0 +1,56 @@
+"""What a node saves about its cluster in its data file, for the process that follows it."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from math import inf
+from typing import Any
+
+from counter.protocol.codec import from_json, to_json
+from counter.protocol.messages import MAX_INCARNATION, Member, Seconds, State
+
+RESOLUTION_S = 20  # times are rounded down to this, so that an idle node rarely writes
+
+
+@dataclass(frozen=True)
+class RestartState:
+    """The member list and expiry horizon that a new process starts from."""
+
+    members: list[Member]
+    horizon: Seconds = inf
+
+    @classmethod
+    def capture(cls, members: Sequence[Member], horizon: float) -> "RestartState":
+        """Describe a member list, which starts with this node, as its successor should see it.
+
+        By then this node has left for good. Its peers are dead until proven otherwise, so a
+        restart cannot hide that one is missing. Any real entry supersedes incarnation 0.
+        """
+        own, *peers = members
+        predecessor = replace(own, incarnation=MAX_INCARNATION, state=State.LEFT)
+        missing = [
+            Member(peer.id, peer.address, 0, State.DEAD, _round_down(peer.down_s))
+            for peer in peers
+            if peer.state is not State.LEFT
+        ]
+        return cls([predecessor, *missing], float(_round_down(horizon)))
+
+    @classmethod
+    def from_metadata(cls, metadata: Mapping[str, Any], *, is_copy: bool) -> "RestartState":
+        """Read a data file's metadata. New files and those from version 2.0 have no state.
+
+        A copy of a file, such as a restored backup, yields no members: the original node may
+        still be running, and the copy must not join its cluster uninvited.
+        """
+        try:
+            state = from_json(metadata, cls)
+        except ValueError:
+            return cls([])
+        return replace(state, members=[]) if is_copy else state
+
+    def to_metadata(self) -> dict[str, Any]:
+        """Return the state in the form that from_metadata() reads."""
+        return dict(to_json(self))
+
+
+def _round_down(seconds: float) -> int:
+    return int(seconds // RESOLUTION_S) * RESOLUTION_S

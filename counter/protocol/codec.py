@@ -1,0 +1,110 @@
+"""JSON encoding of peer messages, validated against their type annotations.
+
+Every field is checked before any other code sees it. Unknown fields are ignored, so a later
+version can add some. MAX_MESSAGE_BYTES bounds the length of lists and maps.
+"""
+
+import json
+from collections.abc import Callable
+from enum import Enum
+from functools import cache, partial
+from typing import Annotated, Any, TypeVar, get_args, get_origin
+
+from counter.crdt.changes import Cancellation, Delta
+from counter.crdt.encoding import decode_change, encode_change
+from counter.protocol.messages import Envelope
+
+T = TypeVar("T")
+Parser = Callable[[Any], Any]
+
+JSON = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
+
+
+def encode(envelope: Envelope) -> bytes:
+    """Serialize an envelope and its message as UTF-8 JSON."""
+    return JSON.encode(to_json(envelope)).encode()
+
+
+def decode(body: bytes, message_type: type) -> Envelope:
+    """Parse an envelope that contains a message of the given type, or no message.
+
+    Raises:
+        ValueError: The body is not JSON, or a field is missing or invalid.
+    """
+    try:
+        envelope = from_json(json.loads(body), Envelope)
+    except RecursionError:
+        raise ValueError("the message is nested too deeply") from None
+    if envelope.message is None:
+        return envelope
+    message: object = from_json(envelope.message, message_type)
+    return Envelope(envelope.sender, envelope.receiver, envelope.number, message)
+
+
+def to_json(value: Any) -> Any:
+    """Convert a message to the built-in types that the json module serializes."""
+    if isinstance(value, Enum):
+        return value.value
+    if value is None or isinstance(value, (str, int, float, dict)):
+        return value
+    if isinstance(value, list):
+        return [to_json(item) for item in value]
+    if isinstance(value, (Delta, Cancellation)):
+        return encode_change(value)
+    return {name: to_json(field) for name, field in vars(value).items()}
+
+
+def from_json(value: Any, expected: type[T]) -> T:
+    """Convert parsed JSON to the expected type, or raise ValueError if it does not conform."""
+    annotation: Any = expected
+    try:
+        result: T = _parser_for(annotation)(value)
+    except KeyError as error:
+        raise ValueError(f"the field {error} is missing") from None
+    return result
+
+
+@cache
+def _parser_for(annotation: Any) -> Parser:
+    origin, arguments = get_origin(annotation), get_args(annotation)
+    if annotation is Any:
+        return lambda value: value
+    if origin is Annotated:
+        return partial(_parse_constrained, *arguments)
+    if origin is list:
+        return partial(_parse_list, *map(_parser_for, arguments))
+    if origin is dict:
+        return partial(_parse_dict, *map(_parser_for, arguments))
+    if annotation in (Delta, Cancellation):
+        return lambda value: _expect(annotation, decode_change(value))
+    if issubclass(annotation, Enum):
+        return partial(annotation)
+    if annotation is bool:
+        return partial(_expect, bool)
+    fields = {name: _parser_for(hint) for name, hint in annotation.__annotations__.items()}
+    return partial(_parse_record, annotation, fields)
+
+
+def _expect(expected: type[T], value: Any) -> T:
+    if type(value) is not expected:  # isinstance() would accept a bool as an int
+        raise ValueError(f"expected {expected.__name__}, got {type(value).__name__}")
+    return value
+
+
+def _parse_constrained(expected: type[T], is_valid: Callable[[T], object], value: Any) -> T:
+    if type(value) is not expected or not is_valid(value):
+        raise ValueError(f"invalid value {value!r:.50}")
+    return value
+
+
+def _parse_list(parse_item: Parser, value: Any) -> list[Any]:
+    return list(map(parse_item, _expect(list, value)))
+
+
+def _parse_dict(parse_key: Parser, parse_item: Parser, value: Any) -> dict[Any, Any]:
+    return {parse_key(key): parse_item(item) for key, item in _expect(dict, value).items()}
+
+
+def _parse_record(record_type: type[T], fields: dict[str, Parser], value: Any) -> T:
+    _expect(dict, value)
+    return record_type(*[parse(value[name]) for name, parse in fields.items()])

@@ -1,0 +1,17 @@
+"""The ways in which a request to a peer can fail."""
+
+
+class PeerError(Exception):
+    """A request to a peer failed. It may or may not have been processed."""
+
+
+class PeerDown(PeerError):
+    """The connection was refused: the machine is up, but no node listens on that port."""
+
+
+class PeerRejected(PeerError):
+    """The two nodes disagree on the secret, cluster name, certificates or protocol."""
+
+
+class WrongPeer(PeerError):
+    """A different node responded at the peer's address."""

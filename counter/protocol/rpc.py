@@ -1,0 +1,114 @@
+"""Typed calls between nodes, with protection against recorded messages.
+
+Each signed request names the process it is meant for and carries an increasing number. The
+receiver compares it with the highest number seen from that sender at that endpoint:
+
+    higher    a new request
+    equal     a retry: it is processed again, but is no sign of life and repeats no handoff
+    lower     stale: it is not processed
+"""
+
+import threading
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar, cast
+
+from counter.protocol.channel import RetryPolicy
+from counter.protocol.errors import PeerError, WrongPeer
+from counter.protocol.messages import Empty, Envelope, HelloRequest, Request, ResponseT
+from counter.protocol.transport import Transport
+
+MAX_TRACKED = 20_000  # (sender, endpoint) pairs; the least recently used is evicted
+MAX_NUMBER = 2**53  # no honest node gets this far, and a dishonest one must not exhaust ours
+
+RequestT = TypeVar("RequestT", bound=Request[Any])
+
+
+@dataclass(frozen=True)
+class Caller:
+    """The node that sent a request, and whether that request has been seen before."""
+
+    id: str
+    is_retry: bool
+
+
+class Rpc:
+    """Calls other nodes and dispatches their calls to handlers. Thread-safe."""
+
+    def __init__(self, node_id: str, transport: Transport) -> None:
+        self.node_id = node_id
+        self._transport = transport
+        self._handlers: dict[type, Callable[[Any, Caller], object]] = {}
+        self._lock = threading.Lock()  # guards the attributes below
+        self._last_sent = 0
+        self._highest_seen: OrderedDict[tuple[str, type], int] = OrderedDict()
+
+    def register(
+        self, request_type: type[RequestT], handler: Callable[[RequestT, Caller], object]
+    ) -> None:
+        """Set the function that returns the response to one type of request."""
+        self._handlers[request_type] = handler
+
+    def identify(self, address: str, policy: RetryPolicy) -> str:
+        """Return the id of the node at an address, or raise PeerError."""
+        hello = Envelope(self.node_id, "", self._next_number(), HelloRequest())
+        return self._transport.send(address, hello, policy).sender
+
+    def call(
+        self, address: str, node_id: str, request: Request[ResponseT], policy: RetryPolicy
+    ) -> ResponseT:
+        """Send a request to one particular node and wait for its response.
+
+        Raises:
+            WrongPeer: A different node responded at that address.
+            PeerError: The request failed despite the retries that `policy` allows.
+        """
+        highest_seen = 0
+        # A request is stale if a concurrent one overtook it or this machine was restored from
+        # a snapshot. Either way, sending it again with a higher number is safe.
+        for _ in range(2):
+            envelope = Envelope(
+                self.node_id, node_id, self._next_number(highest_seen), request
+            )
+            response = self._transport.send(address, envelope, policy)
+            if response.sender != node_id:
+                raise WrongPeer("a different node responded")
+            if response.message is not None:
+                return cast(ResponseT, response.message)
+            highest_seen = min(response.number, MAX_NUMBER)
+        raise PeerError("the peer considers the request stale")
+
+    def dispatch(self, request: Envelope) -> Envelope:
+        """Handle an authenticated request, or raise ValueError if it is invalid."""
+        if request.message is None:
+            raise ValueError("the request contains no message")
+        if isinstance(request.message, HelloRequest):
+            return Envelope(self.node_id, "", 0, Empty())
+        if request.receiver != self.node_id:
+            return Envelope(self.node_id, "", 0, None)
+        highest_seen = self._track(request)
+        if request.number < highest_seen:
+            return Envelope(self.node_id, "", highest_seen, None)
+        handler = self._handlers[type(request.message)]
+        caller = Caller(request.sender, is_retry=request.number == highest_seen)
+        try:
+            response = handler(request.message, caller)
+        except PeerError:  # the handler cannot serve this caller, whose call will fail
+            response = None
+        return Envelope(self.node_id, "", request.number, response)
+
+    def _next_number(self, above: int = 0) -> int:
+        with self._lock:
+            self._last_sent = max(self._last_sent, above) + 1
+            return self._last_sent
+
+    def _track(self, request: Envelope) -> int:
+        """Record a request's number and return the highest one seen before it."""
+        key = (request.sender, type(request.message))
+        with self._lock:
+            highest_seen = self._highest_seen.pop(key, 0)
+            self._highest_seen[key] = max(highest_seen, request.number)
+            if len(self._highest_seen) > MAX_TRACKED:
+                self._highest_seen.popitem(last=False)
+            return highest_seen

@@ -1,0 +1,148 @@
+"""Which peer messages are accepted, and that accepted ones do no harm."""
+
+import contextlib
+import itertools
+import json
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from counter.crdt.encoding import decode_change
+from counter.crdt.store import CounterStore
+from counter.protocol import messages
+from counter.protocol.codec import decode, encode, to_json
+from counter.protocol.messages import Ack, Envelope, Member, Page, Phase, State
+from counter.protocol.signing import BadSignature, Signer
+from tests.helpers import ALL, NOW, list_values, send_changes
+from tests.simulation.network import simulated_network
+
+A = "aaaaaaaa-0000-8000"
+B = "bbbbbbbb-0000-8000"
+C = "cccccccc-0000-8000"
+
+# The first ones are never valid. The others are valid in some places.
+STRANGE_VALUES = [None, -1, 2**62, 1.5, 1e400, "x" * 300, "é\n", "\ud800", [[]], "h:99999"]
+STRANGE_VALUES += [True, 0, 5, 2**62 - 1, "", "a", "h:1", "..:1", A, B, C, [], {}, {C: 5}]
+
+JSON_VALUES = st.recursive(
+    st.sampled_from(STRANGE_VALUES) | st.integers() | st.floats() | st.text(st.characters()),
+    lambda values: st.lists(values) | st.dictionaries(st.text(), values),
+    max_leaves=3,
+)
+
+
+def make_page():
+    """Return a page with increments, windows, keys, a reset and a cancellation."""
+    store, other = CounterStore(new_replica=lambda: A), CounterStore(new_replica=lambda: B)
+    for each in (store, other):
+        each.increment_many({"a": 1, "w@1h": 2}, NOW, "key")
+    store.reset("a", 3, NOW)
+    send_changes(other, store)
+    start = {A: 0, B: 0}
+    cancellations, end = store.cancellations_after(0, ALL)
+    return Page(cancellations, store.snapshot(start).page(start, ALL), 0, end, False, [1, 2])
+
+
+PAGE = make_page()
+ACK = Ack({A: 2}, {B: 1}, [C], 0, "digest", 0, Phase.READY)
+MEMBERS = [Member(B, "10.0.0.1:80", 3), Member(C, "[::1]:80", 1, State.DEAD, 9)]
+REQUESTS = [
+    messages.HelloRequest(),
+    messages.JoinRequest(MEMBERS, "h1:1"),
+    messages.HeartbeatRequest(),
+    messages.PushRequest(PAGE),
+    messages.PullRequest(ACK, wants_replica=True),
+    messages.HandoffRequest({C: 5}),
+]
+RESPONSES = [
+    messages.JoinResponse(MEMBERS, NOW, "2.1"),
+    messages.HeartbeatResponse("12", "34", NOW, "2.1"),
+    messages.PullResponse(PAGE, ACK, {C: 5}),
+]
+
+
+def as_json(message):
+    return json.loads(json.dumps(to_json(message)))
+
+
+def vary(value, replacements=STRANGE_VALUES):
+    """Yield copies of a JSON value, each with one part replaced."""
+    yield from replacements
+    if isinstance(value, dict):
+        for key, item in value.items():
+            others = {other: value[other] for other in value if other != key}
+            for variant in vary(item, replacements):
+                yield {**others, key: variant}
+            for new_key in replacements:
+                if isinstance(new_key, str):
+                    yield {**others, new_key: item}
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            for variant in vary(item, replacements):
+                yield [*value[:index], variant, *value[index + 1 :]]
+
+
+def accepted_variants(envelope, replacements=STRANGE_VALUES):
+    for fields in vary(as_json(envelope), replacements):
+        with contextlib.suppress(ValueError):
+            yield decode(json.dumps(fields).encode(), type(envelope.message))
+
+
+@pytest.mark.parametrize("message", REQUESTS + RESPONSES, ids=lambda each: type(each).__name__)
+def test_a_message_survives_a_round_trip_and_unknown_fields_are_ignored(message):
+    envelope = Envelope(A, B, 1, message)
+    fields = json.loads(encode(envelope))
+    fields["message"]["added_later"] = 1
+    assert decode(json.dumps(fields).encode(), type(message)) == envelope
+
+
+@settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
+@given(st.sampled_from(REQUESTS + RESPONSES), JSON_VALUES)
+def test_whatever_is_accepted_in_any_field_can_be_forwarded(message, value):
+    for envelope in accepted_variants(Envelope(A, B, 1, message), [value]):
+        assert decode(encode(envelope), type(message)) == envelope
+
+
+@pytest.mark.parametrize("step", [19, pytest.param(1, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("message", REQUESTS, ids=lambda each: type(each).__name__)
+def test_a_strange_request_from_a_buggy_peer_does_no_harm(message, step):
+    variants = accepted_variants(Envelope(B, A, 1, message))
+    contents = [variant.message for variant in variants if variant.message is not None]
+    assert contents
+    for content in contents[::step]:
+        with simulated_network(seed=1) as network:
+            node = network.start("h1:1")
+            node.increment("own", 5)
+            response = node.rpc.dispatch(Envelope(B, node.id, 1, content))
+            assert decode(encode(response), type(response.message)) == response
+            peer = network.start("h2:1", ["h1:1"])
+            assert network.run(9, network.counts_agree) < 9
+            assert peer.counter.value("own", NOW) == 5
+
+
+@pytest.mark.parametrize("step", [9, pytest.param(1, marks=pytest.mark.heavy)])
+def test_the_next_node_accepts_whatever_a_node_has_merged(step):
+    """Otherwise one strange change would block replication between them forever."""
+    changes = as_json([*PAGE.cancellations, *PAGE.deltas])
+    variants = itertools.chain.from_iterable(map(vary, changes))
+    for variant in itertools.islice(variants, 0, None, step):
+        store = CounterStore()
+        for change in (variant, *changes):
+            with contextlib.suppress(ValueError):
+                store.merge(decode_change(change))
+        for limit in (ALL, 2):
+            peer = CounterStore()
+            send_changes(store, peer, limit)
+            assert peer.vector() == store.vector()
+            assert list_values(peer) == list_values(store)
+
+
+def test_a_signature_depends_on_the_secret_the_cluster_and_the_context():
+    signer = Signer([b"new", b"old"], "counter")
+    signer.verify(Signer([b"old"], "counter").sign("x", "/path"), "x", "/path")
+    other_secret = Signer([b"other"], "counter").sign("x", "/path")
+    other_cluster = Signer([b"old"], "other").sign("x", "/path")
+    for signature in (other_secret, other_cluster, signer.sign("x", "/other"), "", "é"):
+        with pytest.raises(BadSignature):
+            signer.verify(signature, "x", "/path")

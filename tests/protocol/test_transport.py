@@ -1,0 +1,141 @@
+"""Delivery over real sockets, to peers that misbehave."""
+
+import contextlib
+import socketserver
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler
+
+import pytest
+
+from counter.protocol.channel import BackoffRetry, Channel, RetryPolicy
+from counter.protocol.errors import PeerDown, PeerError, PeerRejected
+from counter.protocol.messages import Envelope, HelloRequest
+from counter.protocol.signing import SIGNATURE_HEADER, Signer
+from counter.protocol.transport import Transport
+from tests.helpers import DEADLINE_S, Client, wait_until
+
+HELLO = Envelope("aaaaaaaa-0000-8000", "", 1, HelloRequest())
+ONCE = RetryPolicy(BackoffRetry(total=0), DEADLINE_S, DEADLINE_S)
+PROBLEM = b"Content-Type: application/problem+json\r\nContent-Length: 0\r\n\r\n"
+
+
+@contextlib.contextmanager
+def serve(respond):
+    """Yield the address of a server that passes each request and its body to `respond`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            with contextlib.suppress(OSError):
+                respond(self, self.rfile.read(int(self.headers["Content-Length"])))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
+@pytest.fixture
+def transport():
+    transport = Transport(Signer([], "counter"), None, 1, server_name=lambda _: "")
+    with contextlib.closing(transport):
+        yield transport
+
+
+def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(
+    start_node, monkeypatch
+):
+    pushes, delays = [], []
+
+    def drop_first_push_responses(request, body):
+        with Client(receiver.address) as client:
+            response = client.post(request.path, data=body, headers=dict(request.headers))
+        if request.path == "/internal/push":
+            pushes.append(body)
+            if len(pushes) <= 4:
+                return
+        head = f"HTTP/1.0 200 OK\r\n{SIGNATURE_HEADER}: {response.headers[SIGNATURE_HEADER]}"
+        request.wfile.write(f"{head}\r\n\r\n".encode() + response.content)
+
+    def record_pause(channel, seconds, pause=Channel.pause):
+        delays.append(seconds)
+        pause(channel, seconds)
+
+    monkeypatch.setattr(Channel, "pause", record_pause)
+    with serve(drop_first_push_responses) as proxy:
+        # The receiver cannot dial the sender, so only a push can deliver the increment.
+        quiet = {"heartbeat_interval": 99, "peer_timeout": 999}
+        receiver = start_node(advertise=proxy, **quiet)
+        sender = start_node(
+            peers=(proxy,),
+            advertise="127.0.0.1:1",
+            retry_backoff=0.02,
+            retry_backoff_max=0.1,
+            **quiet,
+        )
+        wait_until(lambda: sender.get("/readyz").ok)
+        assert sender.post("/increment?acks=2").json()["acks"] == 2
+    assert pushes == 5 * pushes[:1]
+    assert list(filter(None, delays)) == pytest.approx([0.02, 0.04, 0.08, 0.1], rel=0.25)
+    assert receiver.count() == 1
+
+
+def test_a_refused_probe_means_down_and_is_not_a_failed_message(transport):
+    with pytest.raises(PeerDown):
+        transport.send("127.0.0.1:1", HELLO, ONCE)
+    assert transport.traffic.totals()["messages_failed"] == 0
+
+
+def test_an_impossible_host_name_is_an_ordinary_failure(transport):
+    with pytest.raises(PeerError):
+        transport.send("..:1", HELLO, ONCE)
+
+
+@pytest.mark.parametrize(
+    "response, expected, text",
+    [
+        (b"200 OK\r\nContent-Length: 5000\r\n\r\n{", PeerError, "(?i)incomplete"),
+        (b"200 OK\r\nContent-Length: 2\r\n\r\n{}", PeerError, "invalid signature"),
+        (b"302 Found\r\nLocation: /\r\n\r\n", PeerError, "status 302"),
+        (b"404 Not Found\r\n\r\n", PeerError, "status 404"),
+        (b"503 Unavailable\r\n" + PROBLEM, PeerError, "status 503"),
+        (b"401 Unauthorized\r\n" + PROBLEM, PeerRejected, "status 401"),
+        (b"404 Not Found\r\n" + PROBLEM, PeerRejected, "version 2.0"),
+    ],
+)
+def test_a_bad_response_is_classified(transport, response, expected, text):
+    with serve(lambda request, _: request.wfile.write(b"HTTP/1.1 " + response)) as address:
+        with pytest.raises(PeerError, match=text) as caught:
+            transport.send(address, HELLO, ONCE)
+    assert caught.type is expected
+
+
+@pytest.mark.parametrize("interrupt", [Transport.sweep, Transport.close])
+def test_the_deadline_and_shutdown_interrupt_a_hung_request_and_its_retries(
+    transport, interrupt
+):
+    def hang(request, _body):
+        received.set()
+        request.rfile.read()
+
+    received = threading.Event()
+    retry = BackoffRetry(
+        total=9, allowed_methods={"POST"}, backoff_factor=999, max_delay_s=999
+    )
+    policy = RetryPolicy(retry, read_timeout_s=999, deadline_s=0)
+    with serve(hang) as address, ThreadPoolExecutor() as pool:
+        sending = pool.submit(transport.send, address, HELLO, policy)
+        assert received.wait(DEADLINE_S)
+        interrupt(transport)
+        assert isinstance(sending.exception(DEADLINE_S), PeerError)
+
+
+def test_a_connection_is_reused_and_closed_when_idle(transport, node, monkeypatch):
+    monkeypatch.setattr("counter.protocol.transport.IDLE_TIMEOUT_S", 0)
+    for _ in range(3):
+        transport.send(node.address, HELLO, ONCE)
+    assert len(node.node.server.connections) == 1
+    transport.sweep()
+    wait_until(lambda: len(node.node.server.connections) == 0)

@@ -1,0 +1,25 @@
+"""Fixtures for scripted scenarios on the simulated network."""
+
+import pytest
+
+from tests.simulation.network import simulated_network
+
+
+@pytest.fixture
+def network():
+    with simulated_network(seed=1) as network:
+        yield network
+
+
+@pytest.fixture
+def trio(network):
+    """Three nodes at h1:1, h2:1 and h3:1 that have each other as seeds and have joined."""
+    addresses = ["h1:1", "h2:1", "h3:1"]
+    nodes = [network.start(address, addresses) for address in addresses]
+    network.run(3.0)
+    return nodes
+
+
+@pytest.fixture(autouse=True)
+def no_discovery_grace():
+    """Override the global fixture, since waiting costs nothing in virtual time."""

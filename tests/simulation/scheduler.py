@@ -1,0 +1,145 @@
+"""Deterministic threads on a virtual clock.
+
+The nodes run their real blocking code. Each thread is a greenlet that runs until it waits, and
+time advances only between those steps. Real locks still work, because no node waits while it
+holds one.
+"""
+
+import contextlib
+import heapq
+import itertools
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from math import inf
+from types import SimpleNamespace
+from unittest import mock
+
+from greenlet import getcurrent, greenlet
+
+TICK_S = 1e-7  # every step takes some time, as it does on a real clock
+
+
+@dataclass(eq=False)
+class Process:
+    """Threads that crash and pause together."""
+
+    alive: bool = True
+    paused_until: float = 0.0
+
+
+class Task(greenlet):
+    """One thread of a process."""
+
+    process: Process
+    wakeup = 0  # the number of the only scheduled event that may resume it
+
+
+class Scheduler:
+    """Runs tasks in the order of their wake-up times."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self._events: list[tuple[float, int, Task]] = []  # a heap
+        self._numbers = itertools.count(1)
+        self._main = getcurrent()
+        self._tasks: list[Task] = []
+
+    def spawn(
+        self, process: Process, target: Callable[[], object], delay_s: float = 0
+    ) -> None:
+        task = Task(target, self._main)
+        task.process = process
+        self._tasks.append(task)
+        self.wake(task, delay_s)
+
+    def wake(self, task: Task, delay_s: float = 0.0) -> None:
+        task.wakeup = next(self._numbers)
+        heapq.heappush(self._events, (self.now + max(delay_s, TICK_S), task.wakeup, task))
+
+    def sleep(self, seconds: float | None) -> None:
+        """Suspend the current task until the time is up or it is woken."""
+        if seconds is not None:
+            self.wake(getcurrent(), seconds)
+        self._main.switch()
+
+    def run_until(self, end: float) -> None:
+        while self._events and self._events[0][0] <= end:
+            self.now, number, task = heapq.heappop(self._events)
+            if number != task.wakeup or not task.process.alive:
+                continue
+            if task.process.paused_until > self.now:
+                self.wake(task, task.process.paused_until - self.now)
+            else:
+                task.switch()
+        self.now = end
+
+    @contextlib.contextmanager
+    def installed(self) -> Iterator[None]:
+        """Replace `threading` in the only two modules where cluster code blocks."""
+        threading = SimpleNamespace(
+            Lock=contextlib.nullcontext,
+            Condition=lambda _lock: Condition(self),
+            Event=lambda: Event(self),
+            Thread=lambda target, **_: SimpleNamespace(
+                start=lambda: self.spawn(getcurrent().process, target)
+            ),
+        )
+        with (
+            mock.patch("counter.runtime.workers.threading", threading),
+            mock.patch("counter.runtime.waiters.threading", threading),
+            # Workers log exceptions and carry on. Here they should fail the test.
+            mock.patch("counter.runtime.workers.log.exception", reraise),
+        ):
+            try:
+                yield
+            finally:
+                for task in self._tasks:
+                    task.throw()  # suspended greenlets are never garbage collected
+
+
+def reraise(*_: object) -> None:
+    raise
+
+
+class Condition(contextlib.nullcontext):
+    def __init__(self, scheduler: Scheduler) -> None:
+        super().__init__()
+        self._scheduler = scheduler
+        self._waiting: list[Task] = []
+
+    def wait(self, timeout: float | None = None) -> None:
+        task = getcurrent()
+        self._waiting.append(task)
+        self._scheduler.sleep(timeout)
+        if task in self._waiting:
+            self._waiting.remove(task)
+
+    def wait_for(self, predicate: Callable[[], bool], timeout: float = inf) -> bool:
+        deadline = self._scheduler.now + timeout
+        while not predicate() and self._scheduler.now < deadline:
+            self.wait(deadline - self._scheduler.now)
+        return predicate()
+
+    def notify(self) -> None:
+        if self._waiting:
+            self._scheduler.wake(self._waiting.pop(0))
+
+    def notify_all(self) -> None:
+        while self._waiting:
+            self.notify()
+
+
+class Event:
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._condition = Condition(scheduler)
+        self._is_set = False
+
+    def is_set(self) -> bool:
+        return self._is_set
+
+    def set(self) -> None:
+        self._is_set = True
+        self._condition.notify_all()
+
+    def wait(self, timeout: float) -> bool:
+        return self._condition.wait_for(self.is_set, timeout)

@@ -1,0 +1,130 @@
+"""Joining and failure detection. All durations are virtual, and therefore exact."""
+
+from dataclasses import replace
+
+import pytest
+
+from counter.protocol.messages import JoinRequest, Member
+from counter.protocol.rpc import Caller
+
+
+def nobody_is_dead(network):
+    return not any(node.membership.dead() for node in network.alive())
+
+
+def test_a_seed_can_be_a_name_for_several_nodes_or_a_load_balancer(network):
+    addresses = ["h1:1", "h2:1", "h3:1", "h4:1"]
+    network.names["all:1"] = network.balancers["balancer:1"] = addresses
+    for address in addresses[:3]:
+        network.start(address, ["all:1"])
+        network.run(0.3)
+    network.start("h4:1", ["balancer:1"])
+    assert network.run(15, network.is_healthy) < 15
+
+
+@pytest.mark.parametrize("fanout", [1, 10])
+def test_a_cluster_larger_than_the_fanout_converges_and_detects_failures(network, fanout):
+    network.config = replace(network.config, fanout=fanout)
+    nodes = [network.start(f"h{number}:1", ["h0:1"]) for number in range(14)]
+    assert network.run(15, network.is_healthy) < 15
+    nodes[5].increment()
+    assert network.run(9, network.counts_agree) < 9
+    nodes[6].paused_until = 1e9
+    network.run(15)
+    assert all(len(node.membership.dead()) == 1 for node in nodes if node is not nodes[6])
+
+
+def test_a_sender_without_an_address_does_not_become_a_member(network):
+    """Nobody could detect its failure."""
+    node, stranger = network.start("h1:1"), Member("99999999-0000-8000", "")
+    node.membership.handle_join(JoinRequest([stranger], "h1:1"), Caller(stranger.id, False))
+    assert node.membership.known() == []
+
+
+def test_a_node_can_move_while_its_old_address_still_leads_to_it(network, trio):
+    network.kill("h3:1")
+    network.balancers["h3:1"] = ["new:1"]
+    network.start("new:1", ["h1:1"])
+    assert network.run(30, network.is_healthy) < 30
+
+
+def test_a_node_that_left_during_a_partition_does_not_stay_dead(network, trio):
+    network.partition(["h1:1"])
+    network.run(3)
+    network.shut_down("h3:1")
+    network.run(60)
+    network.heal()
+    assert network.run(30, lambda: network.is_healthy() and nobody_is_dead(network)) < 30
+
+
+def test_a_node_that_takes_over_a_data_file_replaces_its_previous_owner(network, trio):
+    network.kill("h3:1")
+    network.run(10)
+    network.start("h4:1", file=trio[2].save())
+    network.run(3)
+    assert network.is_healthy()
+    assert nobody_is_dead(network)
+
+
+def test_a_node_started_from_a_backup_does_not_join_uninvited(network, trio):
+    copy = network.start("h4:1", file=replace(trio[2].save(), is_copy=True))
+    network.run(10)
+    assert copy.membership.known() == []
+
+
+def test_a_restart_does_not_forget_a_missing_peer(network, trio):
+    network.kill("h3:1")
+    network.kill("h2:1")
+    network.shut_down("h1:1")
+    restarted = network.start("h1:1", file=trio[0].save())
+    network.run(30)
+    assert {peer.id for peer in restarted.membership.dead()} == {trio[1].id, trio[2].id}
+
+
+def test_an_operator_can_forget_a_dead_peer_at_any_node(network, trio):
+    network.kill("h3:1")
+    network.run(10)
+    assert not trio[0].membership.forget(trio[1].id)
+    assert trio[0].membership.forget(trio[2].id)
+    assert network.run(3, lambda: nobody_is_dead(network)) < 3
+
+
+def test_joining_does_not_wait_for_a_seed_that_the_cluster_knows_is_dead(network, trio):
+    network.partition({"h3:1"})
+    network.run(20)
+    network.heal()  # it refutes its death, so gossip about its higher incarnation circulates
+    network.run(20)
+    network.kill("h3:1")
+    network.run(60)
+    newcomer = network.start("h4:1", ["h1:1", "h3:1"])
+    assert network.run(9, lambda: not newcomer.readiness.is_joining) < 1
+
+
+def test_an_unusable_advertised_address_is_reported_and_bypassed(network, caplog):
+    """Containers on different hosts often have the same private address."""
+    seeds = ["h1:1", "h2:1", "h3:1"]
+    network.balancers["private:1"] = ["nowhere:1"]
+    nodes = [network.start(address, seeds, advertise="private:1") for address in seeds]
+    network.run(20)
+    nodes[0].increment()
+    assert network.run(1, network.is_healthy) < 1
+    assert "--advertise" in caplog.text
+
+
+def test_merging_two_established_clusters_logs_a_warning(network, trio, caplog):
+    trio[0].increment()
+    network.start("other:1").increment()
+    network.start("h4:1", ["h1:1"]).increment()
+    network.run(5)
+    assert "merging two clusters" not in caplog.text
+    network.start("bridge:1", ["h1:1", "other:1"])
+    network.run(5)
+    assert "merging two clusters" in caplog.text
+
+
+def test_a_partitioned_node_keeps_cluster_time_when_its_clock_jumps(network, trio):
+    network.partition(["h1:1"])
+    network.run(20)
+    network.clock_errors["h1:1"] = 1e6
+    network.run(20)
+    assert trio[0].has_right_time

@@ -1,0 +1,220 @@
+"""Replication and shutdown. All durations are virtual, and therefore exact."""
+
+import itertools
+
+import pytest
+
+from counter.cluster import sync
+from counter.crdt.store import CounterStore
+from counter.protocol.messages import MAX_MESSAGE_BYTES, HandoffRequest
+from counter.protocol.rpc import Caller
+from tests.helpers import send_changes
+
+
+def count(node, name="a"):
+    return node.counter.value(name, node.now())
+
+
+def fill(node, size):
+    node.counter.increment_many({f"c{number}": 1 for number in range(size)}, node.now())
+    node.push_soon()
+
+
+def wait_for_acks(node, result, nodes):
+    """Wait as a request thread would, and return the number of acks."""
+    acks = []
+    node.network.spawn(
+        node, lambda: acks.append(node.replicator.wait_for_acks(result, nodes, 9))
+    )
+    node.network.run(10, until=lambda: acks)
+    return acks[0]
+
+
+@pytest.fixture
+def small_pages(monkeypatch):
+    monkeypatch.setattr(sync, "MAX_PAGE_ITEMS", 10)
+
+
+def test_a_hung_peer_does_not_delay_pushes_to_the_others(network, trio):
+    trio[2].paused_until = 1e9
+    for expected in range(1, 50):
+        trio[0].increment()
+        network.run(0.2)
+        assert count(trio[1]) == expected
+
+
+def test_a_peer_acknowledges_increments_that_it_got_from_a_third_node(network, trio):
+    trio[0].increment()
+    network.run(3)
+    newcomer = network.start("h4:1", ["h2:1"])
+    network.run(3)
+    assert trio[0].replicator.count_unacked(newcomer.id) == 0
+
+
+def test_one_way_connectivity_is_enough_for_transfers_and_acks(network, small_pages):
+    seed = network.start("h1:1")
+    hidden = network.start("h2:1", ["h1:1"], advertise="nowhere:1")
+    fill(seed, 100)
+    fill(hidden, 100)
+    assert network.run(5, network.counts_agree) < 5
+    assert wait_for_acks(seed, seed.counter.increment("a", 1, seed.now()), nodes=2) == 2
+    network.shut_down("h1:1")
+    assert seed.unreplicated == 0
+
+
+def test_replication_and_joining_keep_up_with_continuous_batches(network, trio, small_pages):
+    for step in range(200):
+        if step == 50:
+            newcomer = network.start("h4:1", ["h2:1"])
+        fill(trio[0], 100)
+        network.run(0.02)
+    assert not newcomer.readiness.is_joining
+    assert all(count(node, "c0") > 120 for node in network.alive())
+
+
+def test_a_transfer_that_makes_progress_outlasts_the_join_timeout(network, small_pages):
+    network.delay_s = 0.3
+    fill(network.start("h1:1"), 500)
+    newcomer = network.start("h2:1", ["h1:1"])
+    assert 10 < network.run(99, lambda: not newcomer.readiness.is_joining) < 99
+    assert network.counts_agree()
+
+
+def test_a_restarted_first_node_is_not_ready_while_it_catches_up(network, small_pages):
+    fill(network.start("h1:1"), 500)
+    network.start("h2:1", ["h1:1"])
+    network.run(5)
+    network.shut_down("h1:1")
+    restarted = network.start("h1:1")
+    network.run(restarted.readiness.remaining_grace_s())
+    assert restarted.readiness.is_joining
+    assert network.run(9, network.is_healthy) < 9
+
+
+def test_long_names_and_keys_fit_in_a_message(network):
+    node = network.start("h1:1")
+    name = '"' * 250  # twice as long in JSON
+    for number in range(1600):
+        node.counter.increment_many({f"{number}{name}": 1}, node.now(), f"{number:0250}")
+    network.start("h2:1", ["h1:1"])
+    assert network.run(9, network.is_healthy) < 9
+    assert network.largest < MAX_MESSAGE_BYTES
+
+
+def test_cancellations_arrive_before_the_increments_that_they_cancel(network, small_pages):
+    node, other = network.start("h1:1"), CounterStore()
+    for key, store in itertools.product(range(30), (node.counter, other)):
+        store.increment_many({"a": 1}, now=0.0, key=str(key))
+    send_changes(other, node.counter)
+    node.counter.expire(1e6, node.counter.vector())
+    newcomer = network.start("h3:1", ["h1:1"])
+    values = set()
+    for _ in range(200):
+        network.run(0.01)
+        values.add(count(newcomer))
+    assert max(values) == 30
+
+
+# Shutdown.
+
+
+def test_graceful_restarts_reuse_replicas(network, trio):
+    for old in 10 * trio:
+        network.nodes[old.address].increment()
+        assert network.shut_down(old.address) < 1
+        network.start(old.address, old.config.peers)
+        assert network.run(9, network.is_healthy) < 3
+    assert count(network.alive()[0]) == 30
+    assert len(network.alive()[0].counter.vector()) <= 6
+
+
+def test_a_retried_handoff_is_ignored(network, trio):
+    replica, sequence = trio[0].increment()
+    network.run(1)
+    request = HandoffRequest({replica: sequence})
+    trio[1].replicator.handle_handoff(request, Caller(trio[0].id, is_retry=True))
+    assert trio[1].increment()[0] != replica
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(["h1:1", "h2:1", "h3:1"])))
+def test_a_rolling_restart_of_a_chain_keeps_the_counts(network, order):
+    seeds = {"h1:1": [], "h2:1": ["h1:1"], "h3:1": ["h2:1"]}
+    for address in seeds:
+        network.start(address, seeds[address]).increment()
+    network.run(3)
+    for address in order:
+        network.shut_down(address)
+        node = network.start(address, seeds[address])
+        network.run(20, lambda node=node: not node.readiness.is_joining)
+    network.run(3)
+    assert [count(node) for node in network.alive()] == [3, 3, 3]
+
+
+@pytest.mark.parametrize("outage_s, unreplicated", [(2, 0), (99, 7)])
+def test_a_stopping_node_waits_for_dead_peers(network, trio, outage_s, unreplicated):
+    trio[0].increment()
+    network.run(1)
+    network.partition(["h1:1"])
+    network.run(20)
+    fill(trio[0], 7)
+    network.spawn(trio[1], network.heal, outage_s)
+    assert network.shut_down("h1:1") < 5.1
+    assert trio[0].unreplicated == unreplicated
+
+
+# VM snapshots.
+
+
+def clone(network, original):
+    """Start a disconnected copy of a node, with its id, replica and replication progress."""
+    copy = network.start("copy:1")
+    network.partition(["copy:1"])
+    send_changes(original.counter, copy.counter)
+    copy.counter.adopt_replicas(dict([original.counter.last_dot()]))
+    copy.membership._table.own = original.membership.own
+    copy.membership.restore(original.membership.members())
+    copy.replicator._stamps._latest = original.replicator._stamps._latest
+    for peer_id, state in original.replicator._states.items():
+        for name in ("needs_pull", "push_from", "acked", "agreed_digest", "_stamps_sent"):
+            setattr(copy.replicator._state_of(peer_id), name, getattr(state, name))
+    copy.paused_until = network.now + 2
+    return copy
+
+
+@pytest.mark.parametrize("size", [5, 20, 50])
+def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, trio, size):
+    trio[0].increment()
+    network.run(3)
+    copy = clone(network, trio[0])
+    fill(trio[0], 20)
+    network.run(1.99)
+    del network.nodes["copy:1"]
+    network.kill("h1:1")
+    network.nodes["h1:1"] = copy
+    network.heal()
+
+    batch = {f"new{number}": 1 for number in range(size)}
+    assert wait_for_acks(copy, copy.counter.increment_many(batch, copy.now()), nodes=2) == 0
+    assert network.run(20, network.is_healthy) < 20
+    assert copy.id != trio[0].id
+    assert all(node.counter.values() == trio[0].counter.values() for node in network.alive())
+    assert wait_for_acks(copy, copy.counter.increment("a", 1, copy.now()), nodes=3) == 3
+
+
+def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
+    trio[0].increment()
+    network.run(3)
+    network.cut_links |= {("h2:1", "h1:1"), ("h2:1", "h3:1")}  # it cannot pull
+    vars(trio[1].counter).update(vars(CounterStore()))
+    assert network.run(3, network.counts_agree) < 3
+
+
+def test_a_faulty_peer_can_reset_a_node_at_most_once_a_minute(network):
+    node = network.start("h1:1")
+    ids = set()
+    for expected in (1, 1, 2):
+        node.increment()
+        node.replicator._recover_from_fork()
+        ids.add(node.id)
+        assert len(ids) == expected
+        network.run(40)
