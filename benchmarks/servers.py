@@ -1,248 +1,312 @@
-"""Measure a node beside other servers, and then some nodes together.
+"""Produce the tables and the chart in docs/performance.md. Takes about three minutes.
 
-    .venv/bin/pip install granian uvicorn httptools    # only if you want to compare with them
-    .venv/bin/python benchmarks/servers.py
+    apt install wrk redis-server
+    pip install -e '.[benchmarks]'
+    python benchmarks/servers.py --chart docs/performance.png
 
-This needs Linux, and wrk to send the requests.  Redis is measured if it is installed.  All
-servers listen on loopback and count in memory.  They share the processors with wrk.
+Servers and load generators share this machine's cores, so keep it otherwise idle and compare
+figures only within one run. Each figure comes from the round with the median throughput.
 """
 
-import contextlib
-import importlib.util
+import argparse
+import csv
+import functools
+import http.client
 import json
 import os
+import platform
+import secrets
+import selectors
 import shutil
-import signal
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
-from collections import Counter
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
 
-HOST = "127.0.0.1"
-FOLDER = Path(__file__).parent
-CONNECTIONS = [8, 32, 128]
-LOAD_S = 2
-IDLE_S = 15
+from matplotlib.figure import Figure
+from processes import HOST, ROOT, Server, run_cluster, synchronize, wait_until
+from tabulate import tabulate
+from tqdm import tqdm
 
-# Commands of servers, without the port at their end.
-NODE = [sys.executable, str(FOLDER.parent / "counter_server.py"), "--port"]
-GRANIAN = [sys.executable, "-m", "granian", "servers:app", "--interface=asgi", "--port"]
-UVICORN = [sys.executable, "-m", "uvicorn", "servers:app", "--no-access-log", "--port"]
-REDIS = ["redis-server", "--save", "", "--port"]
-
-# Requests, as expressions in Lua.  `n` is the number of the request.
-POSTS = {
-    "the same bytes": 'wrk.format("POST")',
-    "a changing header": 'wrk.format("POST", nil, {["X-Request-Id"] = n})',
-    "a body": 'wrk.format("POST", nil, nil, \'{"amount": 2}\')',
-    "1,000 names": 'wrk.format("POST", "/increment/name" .. n % 1000)',
-    "keys": 'wrk.format("POST", nil, {["Idempotency-Key"] = start .. n})',
+BATCH_SIZE = 100  # as in requests.lua
+LAG_SAMPLES = 300
+IDLE_S = 10
+NODE = "counter-server"
+ASGI_APP = "benchmarks.baselines:app"
+BASELINES = {
+    "minimal threaded server": ["benchmarks/baselines.py"],
+    "minimal uvicorn app": ["-m", "uvicorn", ASGI_APP, "--no-access-log"],
+    "minimal granian app": ["-m", "granian", ASGI_APP, "--interface=asgi"],
 }
-GET = 'wrk.format("GET")'
-PIPELINE = f"string.rep({GET}, 16)"
-
-SCRIPT = """
-local start = os.time() .. "-"
-local n = 0
-function request()
-  n = n + 1
-  return EXPRESSION
-end
-function done(summary, latency)
-  print("RESULT", summary.requests, summary.duration, latency:percentile(99))
-end
-"""
 
 
-# Servers.
+@dataclass(frozen=True, order=True)
+class Result:
+    """The throughput in increments per second, and the p99 latency of a request."""
 
-counts: Counter[str] = Counter()
-
-
-async def app(scope: Any, receive: Any, send: Any) -> None:
-    """Count like a node, in a server with the interface ASGI."""
-    if scope["type"] != "http":
-        return
-    event = await receive()
-    fields = json.loads(event["body"] or "{}")
-    name = scope["path"].removeprefix("/increment/")
-    counts[name] += fields.get("amount", 1)
-    body = json.dumps({"name": name, "count": counts[name]}).encode()
-    headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body))]
-    await send({"type": "http.response.start", "status": 200, "headers": headers})
-    await send({"type": "http.response.body", "body": body})
-
-
-class Server:
-    """A server process with its children."""
-
-    def __init__(self, command: list[str]) -> None:
-        with socket.socket() as free:
-            free.bind((HOST, 0))
-            self.port = free.getsockname()[1]
-        self._process = subprocess.Popen(
-            [*command, str(self.port)],
-            env={**os.environ, "PYTHONPATH": str(FOLDER)},
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-        )
-
-    def wait_until_it_listens(self) -> None:
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline:
-            with contextlib.suppress(ConnectionRefusedError):
-                socket.create_connection((HOST, self.port)).close()
-                return
-            time.sleep(0.05)
-        raise TimeoutError(f"no server at port {self.port}")
-
-    def cpu_s(self) -> float:
-        """Return the processor time of all its processes."""
-        ticks = 0
-        for path in Path("/proc").glob("[0-9]*/stat"):
-            with contextlib.suppress(OSError):  # that process has ended
-                _, _, text = path.read_text().rpartition(")")
-                fields = text.split()
-                if int(fields[2]) == self._process.pid:
-                    ticks += int(fields[11]) + int(fields[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
-
-    def stop(self) -> None:
-        os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.wait()
-
-
-@contextlib.contextmanager
-def start(command: list[str]) -> Iterator[Server]:
-    server = Server(command)
-    try:
-        server.wait_until_it_listens()
-        yield server
-    finally:
-        server.stop()
-
-
-@contextlib.contextmanager
-def start_cluster(size: int) -> Iterator[list[Server]]:
-    """Start nodes that know each other."""
-    with contextlib.ExitStack() as stack:
-        nodes = [stack.enter_context(start(NODE))]
-        peers = f"--peers={HOST}:{nodes[0].port}"
-        while len(nodes) < size:
-            nodes.append(stack.enter_context(start([*NODE[:-1], peers, "--port"])))
-        time.sleep(5)  # until all have met
-        yield nodes
-
-
-# Measurements.
-
-
-class Load(NamedTuple):
-    """What wrk has measured."""
-
-    requests: int
     per_second: float
     p99_ms: float
 
 
-def send_requests(server: Server, path: str, request: str, connections: int) -> Load:
-    """Send requests as fast as possible for LOAD_S seconds."""
-    with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
-        script.write(SCRIPT.replace("EXPRESSION", request))
-        script.flush()
-        command = ["wrk", "-t1", f"-c{connections}", f"-d{LOAD_S}", "-s", script.name]
-        url = f"http://{HOST}:{server.port}{path}"
-        output = subprocess.check_output([*command, url], text=True)
-    _, _, result = output.partition("RESULT")
-    requests, duration_us, p99_us = map(float, result.split())
-    return Load(int(requests), requests / duration_us * 1e6, p99_us / 1000)
+Load = Callable[[int, int], Result]  # takes the number of clients and of seconds
+Contenders = Iterator[tuple[str, Load]]  # each server runs only until the next is requested
+Table = dict[tuple[str, int], Result]  # by contender and number of clients
 
 
-def compare_servers() -> None:
-    """Print the requests per second, and the processor time that each takes the server."""
-    servers = {"counter": NODE}
-    if importlib.util.find_spec("granian"):
-        servers["granian"] = GRANIAN
-    if importlib.util.find_spec("uvicorn"):
-        servers["uvicorn"] = UVICORN
-    print(f"POST/s with {CONNECTIONS} connections (µs of processor time for each)")
-    for title, request in POSTS.items():
-        for name, command in servers.items():
-            cells = []
-            with start(command) as server:
-                for connections in CONNECTIONS:
-                    before_s = server.cpu_s()
-                    load = send_requests(server, "/increment", request, connections)
-                    cpu_us = (server.cpu_s() - before_s) / load.requests * 1e6
-                    cells.append(f"{load.per_second:8,.0f} ({cpu_us:3.0f})")
-            print(f"  {title:20}{name:10}", *cells)
+def wrk(server: Server, kind: str = "plain", query: str = "", home: str = "-") -> Load:
+    """Return a load of HTTP requests of one of the kinds in requests.lua."""
+
+    def run(clients: int, seconds: int) -> Result:
+        # A session allows one request in flight, and wrk keeps script state per thread.
+        threads = 1 if home == "-" else clients
+        command = ["wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}", "--timeout=30"]
+        command += ["-s", "benchmarks/requests.lua", f"{server.url}/{query}"]
+        command += ["--", kind, secrets.token_hex(12), home]
+        output = subprocess.check_output(command, cwd=ROOT, text=True)
+        requests, duration_us, p99_us, errors = map(float, output.split("RESULT")[1].split())
+        if errors:
+            raise RuntimeError(f"some requests failed:\n{output}")
+        increments = requests * (BATCH_SIZE if kind == "batch" else 1)
+        return Result(increments / duration_us * 1e6, p99_us / 1000)
+
+    return run
 
 
-def measure_redis() -> None:
-    """Print how many times per second Redis increments a counter."""
-    if not shutil.which("redis-benchmark"):
-        return
-    cells = []
-    with start(REDIS) as server:
-        for connections in CONNECTIONS:
-            options = f"-p {server.port} -c {connections} -n 50000 -t incr --csv".split()
-            output = subprocess.check_output(["redis-benchmark", *options], text=True)
-            per_second = output.splitlines()[1].split(",")[1].strip('"')
-            cells.append(f"{float(per_second):8,.0f}")
-    print(f"  {'INCR':20}{'redis':10}", *cells)
-
-
-def measure_fairness() -> None:
-    """Print how long a client waits while others send requests without end."""
-    with start(NODE) as server, ThreadPoolExecutor() as executor:
-        alone = send_requests(server, "/healthz", GET, connections=1)
-        executor.submit(send_requests, server, "/count", PIPELINE, connections=32)
-        beside = send_requests(server, "/healthz", GET, connections=1)
-    print(f"GET /healthz, p99: {alone.p99_ms:.1f} ms alone,", end=" ")
-    print(f"{beside.p99_ms:.1f} ms beside 32 connections that pipeline")
-
-
-def measure_acks() -> None:
-    with start_cluster(3) as nodes:
-        load = send_requests(nodes[0], "/increment?acks=2", POSTS["the same bytes"], 1)
-    print("acks=2 among 3 nodes, one client:", end=" ")
-    print(f"{load.per_second:,.0f} POST/s, p99 {load.p99_ms:.1f} ms")
-
-
-def measure_idle_nodes(size: int) -> None:
-    with start_cluster(size) as nodes:
-        before = read_traffic(nodes[0]), nodes[0].cpu_s()
-        time.sleep(IDLE_S)
-        sent = (read_traffic(nodes[0]) - before[0]) / IDLE_S
-        cpu = (nodes[0].cpu_s() - before[1]) / IDLE_S
-    print(
-        f"an idle node among {size}: sends {sent:,.0f} bytes/s, uses {cpu:.2%} of a processor"
+def redis(folder: Path, *options: str) -> Server:
+    """Return a Redis server without snapshots."""
+    return Server(
+        ["redis-server", "--bind", HOST, "--dir", str(folder), "--save", "", *options]
     )
 
 
-def read_traffic(node: Server) -> int:
-    """Return how many bytes a node has sent to its peers."""
-    with urllib.request.urlopen(f"http://{HOST}:{node.port}/metrics") as response:
-        text = response.read().decode()
-    _, _, rest = text.partition("\ncounter_gossip_sent_bytes_total ")
-    return int(rest.split()[0])
+def redis_benchmark(server: Server, pipeline: int = 1) -> Load:
+    """Return a load of INCR commands."""
+
+    def send(clients: int, total: int) -> Result:
+        options = (
+            f"-p {server.port} -c {clients} -n {total} -P {pipeline} -r 1000 -t incr --csv"
+        )
+        output = subprocess.check_output(["redis-benchmark", *options.split()], text=True)
+        [row] = csv.DictReader(output.splitlines())
+        return Result(float(row["rps"]), float(row["p99_latency_ms"]))
+
+    def run(clients: int, seconds: int) -> Result:
+        estimate = send(clients, 100 * clients * pipeline)  # the tool has no duration option
+        return send(clients, int(min(estimate.per_second, 100_000 * pipeline) * seconds))
+
+    return run
+
+
+def redis_wait(server: Server, clients: int, seconds: int) -> Result:
+    """Send INCR followed by WAIT 1, a pair that redis-benchmark cannot generate."""
+    commands = b"INCR name\r\nWAIT 1 0\r\n"
+    latencies = []
+    with ExitStack() as stack, selectors.DefaultSelector() as selector:
+        sent_at, lines = {}, {}
+        for _ in range(clients):
+            sock = stack.enter_context(socket.create_connection((HOST, server.port)))
+            selector.register(sock, selectors.EVENT_READ, data=sock)
+            sent_at[sock], lines[sock] = time.perf_counter(), 0
+            sock.sendall(commands)
+        deadline = time.perf_counter() + seconds
+        while time.perf_counter() < deadline:
+            for sock in (key.data for key, _ in selector.select(seconds)):
+                lines[sock] += sock.recv(4096).count(b"\n")
+                if lines[sock] == 2:
+                    latencies.append(time.perf_counter() - sent_at[sock])
+                    sent_at[sock], lines[sock] = time.perf_counter(), 0
+                    sock.sendall(commands)
+    return Result(len(latencies) / seconds, percentile(latencies, 99) * 1000)
+
+
+def percentile(values: list[float], rank: int) -> float:
+    """Return a percentile between 1 and 99."""
+    return statistics.quantiles(values, n=100, method="inclusive")[rank - 1]
+
+
+def single_requests(folder: Path) -> Contenders:
+    """One increment per request, without replication or persistence."""
+    with run_cluster(1) as [node]:
+        yield NODE, wrk(node)
+    for name, arguments in BASELINES.items():
+        with Server([sys.executable, *arguments]) as server:
+            yield name, wrk(server)
+    with redis(folder) as server:
+        yield "Redis INCR", redis_benchmark(server)
+
+
+def batches(folder: Path) -> Contenders:
+    """Many increments per round trip."""
+    with run_cluster(1) as [node]:
+        yield NODE, wrk(node, "batch")
+    with redis(folder) as server:
+        yield "Redis pipeline", redis_benchmark(server, BATCH_SIZE)
+
+
+def deduplication() -> Contenders:
+    """Requests to one node, which replicates them to two others."""
+    for label, kind in {"no key": "plain", "session": "session", "key": "key"}.items():
+        with run_cluster(3) as nodes, closing(connect(nodes[0])) as connection:
+            home = call(connection, "POST", "/increment")["id"][:18]
+            yield f"{NODE}, {label}", wrk(nodes[0], kind, home=home)
+            synchronize(nodes)
+
+
+def safe_writes(folder: Path) -> Contenders:
+    """Requests that wait for one of two replicas, or for the disk."""
+    with run_cluster(3) as nodes:
+        yield f"{NODE}, acks=2", wrk(nodes[0], query="?acks=2")
+    with redis(folder, "--repl-diskless-sync-delay", "0") as primary:
+        replica = ["--replicaof", HOST, str(primary.port)]
+        info = ["redis-cli", "-p", str(primary.port), "info", "replication"]
+        with redis(folder, *replica), redis(folder, *replica):
+            wait_until(
+                lambda: subprocess.check_output(info).count(b"=online") == 2, "replicas"
+            )
+            time.sleep(1)  # Redis starts streaming only after a replica's next periodic ACK
+            yield "Redis, WAIT 1", functools.partial(redis_wait, primary)
+    with run_cluster(1, folder) as [node]:
+        yield f"{NODE}, durable=true", wrk(node, query="?durable=true")
+    with redis(folder, "--appendonly", "yes", "--appendfsync", "always") as server:
+        yield "Redis, appendfsync always", redis_benchmark(server)
+
+
+def interpreters(pythons: list[str]) -> Contenders:
+    """One node on each interpreter."""
+    for python in pythons:
+        version = subprocess.check_output([python, "-VV"], text=True)
+        build = "free-threaded" if "free-threading" in version else "standard"
+        with run_cluster(1, python=python) as [node]:
+            yield f"Python {version.split()[1]}, {build}", wrk(node)
+
+
+def connect(node: Server) -> http.client.HTTPConnection:
+    """Return a plain connection, which adds less latency than a requests session."""
+    return http.client.HTTPConnection(HOST, node.port)
+
+
+def call(connection: http.client.HTTPConnection, method: str, path: str) -> dict[str, str]:
+    """Send a request and return its JSON response."""
+    connection.request(method, path)
+    response = connection.getresponse()
+    if response.status != 200:
+        raise RuntimeError(f"{method} {path} failed: {response.read()!r}")
+    return json.load(response)
+
+
+def report_quiet_cluster() -> None:
+    """Print the time from an acknowledged write to a read elsewhere, and the idle cost."""
+    lags_ms = []
+    with run_cluster(3) as nodes:
+        with closing(connect(nodes[0])) as writer, closing(connect(nodes[1])) as reader:
+            for _ in range(LAG_SAMPLES):
+                time.sleep(0.02)
+                increment_id = call(writer, "POST", "/increment")["id"]
+                started_at = time.perf_counter()
+                call(reader, "GET", f"/count?after={increment_id}")
+                lags_ms.append((time.perf_counter() - started_at) * 1000)
+        before = nodes[0].metrics()
+        time.sleep(IDLE_S)
+        after = nodes[0].metrics()
+    rates = {name: (after[name] - before[name]) / IDLE_S for name in before}
+    rows = [
+        ("Replication lag, p50 (ms)", percentile(lags_ms, 50)),
+        ("Replication lag, p99 (ms)", percentile(lags_ms, 99)),
+        ("Idle traffic per node (bytes/s)", rates["counter_gossip_sent_bytes_total"]),
+        ("Idle CPU per node (% of a core)", rates["process_cpu_seconds_total"] * 100),
+    ]
+    print_table("Three nodes under light load", ["Measurement", "Value"], rows)
+
+
+def measure(
+    title: str, contenders: Contenders, clients: list[int], rounds: int, seconds: int
+) -> Table:
+    """Run every contender with each number of clients, and print and return the results."""
+    table: Table = {}
+    with closing(contenders):
+        for name, load in contenders:
+            for count in clients:
+                label = f"{title}: {name}, {count} clients"
+                progress = tqdm(range(rounds), label, leave=False, disable=None)
+                table[name, count] = statistics.median_low(
+                    [load(count, seconds) for _ in progress]
+                )
+    rows = [(*key, round(result.per_second), result.p99_ms) for key, result in table.items()]
+    print_table(title, ["Server", "Clients", "Increments/s", "p99 (ms)"], rows)
+    return table
+
+
+def print_table(title: str, headers: list[str], rows: list[tuple]) -> None:
+    """Print a Markdown table under a heading."""
+    text = tabulate(rows, headers, tablefmt="pipe", intfmt=",", floatfmt=",.1f")
+    print(f"\n## {title}\n\n{text}", flush=True)
+
+
+def draw_chart(tables: dict[str, Table], path: Path) -> None:
+    """Draw each table's throughput at its highest number of clients."""
+    figure = Figure(figsize=(9, 1.8 * len(tables)), layout="constrained")
+    heights = [len({name for name, _ in table}) for table in tables.values()]
+    panels = figure.subplots(len(tables), height_ratios=heights)
+    for axes, (title, table) in zip(panels, tables.items(), strict=True):
+        clients = max(count for _, count in table)
+        rates = {name: table[name, clients].per_second for name, _ in table}
+        colors = [
+            "tab:blue" if name.startswith((NODE, "Python")) else "silver" for name in rates
+        ]
+        bars = axes.barh(list(rates), list(rates.values()), color=colors)
+        axes.bar_label(bars, fmt="{:,.0f}", padding=4)
+        axes.set_title(f"{title} (increments/s, {clients} clients)", loc="left", fontsize=11)
+        axes.set(xticks=[], xmargin=0.15)
+        axes.invert_yaxis()
+        axes.spines[["top", "right", "bottom"]].set_visible(False)
+    figure.savefig(path, dpi=110)
 
 
 def main() -> None:
-    compare_servers()
-    measure_redis()
-    measure_fairness()
-    measure_acks()
-    measure_idle_nodes(3)
-    measure_idle_nodes(24)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--chart", type=Path, metavar="FILE", help="also draw a chart")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per figure (default: 3)")
+    parser.add_argument(
+        "--seconds", type=int, default=2, help="length of a round (default: 2)"
+    )
+    parser.add_argument(
+        "--python",
+        action="append",
+        metavar="PATH",
+        help="also measure a node on this interpreter, which needs requests; repeatable",
+    )
+    options = parser.parse_args()
+    for program in ("wrk", "redis-server", "redis-benchmark", *(options.python or [])):
+        if not shutil.which(program):
+            parser.error(f"{program} is not installed")
+
+    print(f"Python {platform.python_version()}, {platform.machine()}, {os.cpu_count()} cores")
+    # /tmp is often held in memory, where fsync costs nothing.
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as name:
+        folder = Path(name)
+        comparisons = {
+            "One node": (single_requests(folder), [8, 64]),
+            f"Batches of {BATCH_SIZE}": (batches(folder), [8]),
+            "Three nodes": (deduplication(), [8]),
+            "Waiting for a replica or the disk": (safe_writes(folder), [1, 32]),
+        }
+        if options.python:
+            comparisons["Interpreters"] = (interpreters(options.python), [8, 64])
+        tables = {
+            title: measure(title, contenders, clients, options.rounds, options.seconds)
+            for title, (contenders, clients) in comparisons.items()
+        }
+    if options.chart:
+        draw_chart(tables, options.chart)
+    report_quiet_cluster()
 
 
 if __name__ == "__main__":

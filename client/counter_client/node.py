@@ -268,7 +268,10 @@ class Node:
     def _update_health(self, response: Response) -> None:
         if response.outcome in (Outcome.UNAVAILABLE, Outcome.NOT_SENT, Outcome.UNKNOWN):
             if not self._cooldown_until:
-                log.warning("node failed: node=%s reason=%s", self.url, response.detail)
+                problem = f" ({response.problem})" if "type" in response.json else ""
+                log.warning(
+                    "node failed: node=%s reason=%s%s", self.url, response.detail, problem
+                )
             self._cooldown_until = time.monotonic() + COOLDOWN_S
         elif self._cooldown_until:
             self._cooldown_until = 0.0

@@ -1,0 +1,58 @@
+"""Minimal counters that show what a Python HTTP server costs before it does real work.
+
+They have no validation, limits, metrics or replication. `app` is for ASGI servers; running
+this file starts a ThreadingHTTPServer.
+"""
+
+import argparse
+import json
+import threading
+from collections import Counter
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+counts: Counter[str] = Counter()
+counts_lock = threading.Lock()
+
+
+def count(path: str) -> bytes:
+    """Count a request and return the response body."""
+    with counts_lock:
+        counts[path] += 1
+        value = counts[path]
+    return json.dumps({"name": path, "count": value}).encode()
+
+
+async def app(scope: Any, receive: Any, send: Any) -> None:
+    """Count requests as an ASGI application."""
+    if scope["type"] != "http":
+        return
+    await receive()
+    body = count(scope["path"])
+    headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body))]
+    await send({"type": "http.response.start", "status": 200, "headers": headers})
+    await send({"type": "http.response.body", "body": body})
+
+
+class Handler(BaseHTTPRequestHandler):
+    """Skips the headers unparsed, which makes this an upper bound for a threaded server."""
+
+    disable_nagle_algorithm = True
+
+    def parse_request(self) -> bool:
+        self.command, self.path, _ = self.raw_requestline.decode().split()
+        self.close_connection = False
+        while self.rfile.readline().strip():
+            pass
+        return True
+
+    def do_POST(self) -> None:
+        body = count(self.path)
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--port", type=int, required=True)
+    ThreadingHTTPServer.request_queue_size = 1024
+    ThreadingHTTPServer(("127.0.0.1", parser.parse_args().port), Handler).serve_forever()

@@ -1,0 +1,311 @@
+"""Check that a cluster stays exact and its memory stays flat under sustained load.
+
+    pip install -e '.[benchmarks]' ./client
+    python benchmarks/soak.py --minutes 70
+
+Three nodes with default options and data files serve the documented recipes while they are
+killed and restarted. The output folder receives samples.csv as the run progresses, the logs,
+and finally soak.png. The exit status is 1 if any check fails.
+"""
+
+import argparse
+import contextlib
+import csv
+import itertools
+import logging
+import random
+import re
+import signal
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import astuple, dataclass, fields
+from pathlib import Path
+from statistics import mean
+
+from counter_client import CounterError, Counters, OutOfBounds, new_key
+from matplotlib.figure import Figure
+from processes import Server, run_cluster, synchronize
+from tqdm import tqdm
+
+PAGES = [f"views/blog/{number}/@1d:400" for number in range(2000)]
+POPULARITY = list(itertools.accumulate(1 / rank for rank in range(1, len(PAGES) + 1)))
+VIEWS_PER_SECOND = 500
+SAMPLE_INTERVAL_S = 10
+FAULT_INTERVAL_S = 300
+MAX_MEMORY_GROWTH = 0.10
+
+
+class CapacityRejections(logging.Handler):
+    """Counts rejections for lack of capacity, including those that failover hid."""
+
+    total = 0
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.total += bool(re.search(r"/problems/\w+-full|status 507", record.getMessage()))
+
+
+class Workload:
+    """The recipes. Each performs one second's worth of work per call."""
+
+    def __init__(self, nodes: list[Server], orders_per_second: int) -> None:
+        # Orders use acks=1, so a crash may lose the latest ones by design. This lock holds
+        # them back for a kill. All other recipes run straight through it.
+        self.orders_lock = threading.Lock()
+        self.expected: Counter[str] = Counter()  # each name is updated by only one thread
+        self.errors: list[CounterError] = []
+        self._orders_per_second = orders_per_second
+        self._counters = Counters([node.url for node in nodes], timeout=10, deadline=120)
+        self.views = self._counters.buffer(acks=2)
+        self.recipes = [self._place_orders, self._view_pages, self._meter, self._limit_rate]
+
+    def repeat(self, recipe: Callable[[], None], stopped: threading.Event) -> None:
+        """Run a recipe once a second until `stopped`, catching up after any delay."""
+        for due in itertools.count(time.monotonic()):
+            if stopped.wait(due - time.monotonic()):
+                return
+            try:
+                recipe()
+            except CounterError as error:
+                logging.error("call failed: %s %r", getattr(error, "type", ""), error)
+                self.errors.append(error)
+
+    def _place_orders(self) -> None:
+        for _ in range(self._orders_per_second):
+            with self.orders_lock:
+                self._counters.increment("orders")
+            self.expected["orders"] += 1
+
+    def _view_pages(self) -> None:
+        for page in random.choices(PAGES, cum_weights=POPULARITY, k=VIEWS_PER_SECOND):
+            self.views.add(page)
+            self.expected[page] += 1
+
+    def _meter(self) -> None:
+        name, key, at = f"tokens/{random.randrange(100)}@1mo", new_key(), time.time() - 600
+        for _ in range(2):  # a queue that delivers late, and twice
+            self._counters.increment(name, 50, at=at, key=key, acks=2)
+        self.expected[name] += 50
+
+    def _limit_rate(self) -> None:
+        name = f"requests/{random.getrandbits(64):x}@1m:1"  # a visitor who never returns
+        for _ in range(5):
+            with contextlib.suppress(OutOfBounds):
+                self._counters.increment(name, max=3)
+
+
+def inject_faults(
+    nodes: list[Server], workload: Workload, interval_s: float, stopped: threading.Event
+) -> Counter[str]:
+    """Alternate rolling restarts and kills until `stopped`, and return how many of each."""
+    faults: Counter[str] = Counter()
+    while not stopped.wait(interval_s):
+        # After its first restart, node 1 is spared so that a leak has time to show.
+        victims = nodes[1:] if faults else nodes
+        if faults.total() % 2 == 0:
+            for node in victims:
+                node.stop(signal.SIGTERM)
+                node.start()
+                synchronize(nodes)
+            faults["rolling restarts"] += 1
+        else:
+            node = victims[faults["kills"] % len(victims)]
+            with workload.orders_lock:
+                synchronize(nodes)
+                node.stop(signal.SIGKILL)
+            stopped.wait(5)
+            node.start()
+            synchronize(nodes)
+            faults["kills"] += 1
+    return faults
+
+
+@dataclass(frozen=True)
+class Sample:
+    """One node's state at one moment. `orders` is the cluster's running total."""
+
+    minute: float
+    node: int
+    memory_mb: float
+    file_mb: float
+    records: float
+    orders: int
+
+
+def take_samples(
+    nodes: list[Server], folder: Path, minute: float, orders: int
+) -> Iterator[Sample]:
+    """Yield a sample for each node that is up."""
+    for number, node in enumerate(nodes, start=1):
+        with contextlib.suppress(OSError, KeyError):
+            metrics = node.metrics()
+            memory_mb = metrics["process_resident_memory_bytes"] / 1e6
+            file_mb = (
+                sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
+            )
+            yield Sample(
+                minute, number, memory_mb, file_mb, metrics["counter_idempotency_keys"], orders
+            )
+
+
+def monitor(
+    nodes: list[Server],
+    workload: Workload,
+    folder: Path,
+    minutes: float,
+    stopped: threading.Event,
+) -> list[Sample]:
+    """Record samples and display progress until the time is up or `stopped` is set."""
+    samples: list[Sample] = []
+    started_at = time.monotonic()
+    layout = "{l_bar}{bar}| {elapsed}<{remaining}{postfix}"
+    with (
+        open(folder / "samples.csv", "w", buffering=1, newline="") as file,
+        tqdm(total=minutes, bar_format=layout) as progress,
+    ):
+        writer = csv.writer(file)
+        writer.writerow(field.name for field in fields(Sample))
+        while progress.n < minutes and not stopped.wait(SAMPLE_INTERVAL_S):
+            minute = round((time.monotonic() - started_at) / 60, 3)
+            latest = list(take_samples(nodes, folder, minute, workload.expected["orders"]))
+            writer.writerows(map(astuple, latest))
+            samples += latest
+            memory = "/".join(f"{sample.memory_mb:.0f}" for sample in latest)
+            progress.n = min(minute, minutes)
+            progress.set_postfix_str(f"{memory} MB, {len(workload.errors)} errors")
+    return samples
+
+
+def count_mismatches(node: Server, expected: Counter[str]) -> int:
+    """Return the number of counters whose total at this node differs from the expected one."""
+    mismatches = 0
+    with Counters(node.url, discover=False, timeout=30, deadline=120) as counters:
+        for name, total in expected.items():
+            actual = (
+                sum(count for _, count in counters.windows(name, last=30))
+                if "@" in name
+                else counters.count(name)
+            )
+            if actual != total:
+                logging.error(
+                    "mismatch at %s: %s is %d, not %d", node.url, name, actual, total
+                )
+                mismatches += 1
+    return mismatches
+
+
+def check_memory(samples: list[Sample], minutes: float) -> bool:
+    """Compare the last 20 minutes with minutes 20 to 40. Return whether memory stayed flat."""
+    if minutes < 60:
+        print("Memory growth: not checked in runs under 60 minutes")
+        return True
+    growths = []
+    for node, series in by_node(samples).items():
+        early = mean(sample.memory_mb for sample in series if 20 <= sample.minute <= 40)
+        late = mean(sample.memory_mb for sample in series if sample.minute >= minutes - 20)
+        growths.append(late / early - 1)
+        print(
+            f"Memory of node {node}: {early:.1f} MB in minutes 20-40,"
+            f" {late:.1f} MB in the last 20 ({growths[-1]:+.1%})"
+        )
+    return max(growths) <= MAX_MEMORY_GROWTH
+
+
+def by_node(samples: list[Sample]) -> dict[int, list[Sample]]:
+    """Group samples by node number."""
+    nodes = sorted({sample.node for sample in samples})
+    return {node: [sample for sample in samples if sample.node == node] for node in nodes}
+
+
+def plot(samples: list[Sample], path: Path) -> None:
+    """Draw memory, file size, idempotency records and throughput over time."""
+    figure = Figure(figsize=(10, 6), layout="constrained")
+    memory, files, records, throughput = figure.subplots(2, 2, sharex=True).flat
+    for node, series in by_node(samples).items():
+        minutes = [sample.minute for sample in series]
+        memory.plot(minutes, [sample.memory_mb for sample in series], label=f"node {node}")
+        files.plot(minutes, [sample.file_mb for sample in series])
+        records.plot(minutes, [sample.records for sample in series])
+    orders = {sample.minute: sample.orders for sample in samples}
+    rates = [
+        (orders[end] - orders[start]) / (end - start) / 60
+        for start, end in itertools.pairwise(orders)
+    ]
+    throughput.plot(list(orders)[1:], rates, color="black")
+    memory.set(title="Resident memory (MB)")
+    files.set(title="Data file and its write-ahead log (MB)")
+    records.set(title="Idempotency records", xlabel="minutes")
+    throughput.set(title="Exactly-once calls per second (paced)", xlabel="minutes")
+    memory.legend(frameon=False)
+    for axes in figure.axes:
+        axes.set_ylim(0, axes.get_ylim()[1] * 1.1)
+        axes.spines[["top", "right"]].set_visible(False)
+    figure.savefig(path, dpi=110)
+
+
+def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
+    """Run the workload and the faults, print a report, and return whether all was well."""
+    rejections = CapacityRejections()
+    handlers = [logging.FileHandler(folder / "client.log"), rejections]
+    logging.basicConfig(format="%(asctime)s %(message)s", handlers=handlers)
+    workload = Workload(nodes, rate)
+    stopped = threading.Event()
+    interval_s = min(FAULT_INTERVAL_S, minutes * 60 / 4)
+    with ThreadPoolExecutor(len(workload.recipes) + 1) as pool:
+        faults = pool.submit(inject_faults, nodes, workload, interval_s, stopped)
+        tasks = [
+            faults,
+            *(pool.submit(workload.repeat, recipe, stopped) for recipe in workload.recipes),
+        ]
+        for task in tasks:
+            task.add_done_callback(lambda _: stopped.set())  # an exception ends the run
+        try:
+            samples = monitor(nodes, workload, folder, minutes, stopped)
+        finally:
+            stopped.set()
+    plot(samples, folder / "soak.png")
+    for task in tasks:
+        task.result()
+    flushed = workload.views.close(timeout=120)
+    synchronize(nodes)
+    mismatches = sum(count_mismatches(node, workload.expected) for node in nodes)
+
+    last = samples[-1]
+    print(f"Exactly-once calls: {last.orders:,} ({last.orders / last.minute / 60:.0f}/s)")
+    print(f"Buffered views: {sum(workload.expected[page] for page in PAGES):,}")
+    print("Faults:", ", ".join(f"{count} {kind}" for kind, count in faults.result().items()))
+    print(f"Failed calls: {len(workload.errors)}")
+    print(f"Capacity rejections: {rejections.total}")
+    print(f"Wrong counts: {mismatches} of {len(workload.expected) * len(nodes):,}")
+    is_flat = check_memory(samples, minutes)
+    return is_flat and flushed and not (workload.errors or rejections.total or mismatches)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--minutes", type=float, default=70, help="duration (default: 70)")
+    parser.add_argument(
+        "--rate", type=int, default=300, help="calls per second (default: 300)"
+    )
+    parser.add_argument(
+        "--output", type=Path, help="an empty folder (default: a temporary one)"
+    )
+    options = parser.parse_args()
+    folder = (options.output or Path(tempfile.mkdtemp(prefix="soak-"))).resolve()
+    folder.mkdir(parents=True, exist_ok=True)
+    if any(folder.iterdir()):
+        parser.error(f"{folder} is not empty")
+    print(f"Writing to {folder}", flush=True)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwind and stop the nodes
+    with run_cluster(3, folder) as nodes:
+        return 0 if soak(nodes, folder, options.minutes, options.rate) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
