@@ -1,5 +1,6 @@
 import contextlib
 import signal
+import subprocess
 
 import pytest
 from counter_client import Counters
@@ -61,3 +62,16 @@ def script():
     """A factory for `ScriptedNode` servers."""
     with contextlib.ExitStack() as stack:
         yield lambda *actions: stack.enter_context(contextlib.closing(ScriptedNode(actions)))
+
+
+@pytest.fixture
+def redis_url(tmp_path):
+    """The URL of a real Redis server."""
+    path = tmp_path / "socket"
+    command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_until(path.exists)
+            yield f"unix://{path}"
+        finally:
+            server.kill()

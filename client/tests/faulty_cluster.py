@@ -1,7 +1,8 @@
-"""Three real nodes that are killed, paused, full or cut off, and whose answers get lost."""
+"""Three real nodes behind TCP relays, with injectable process and network faults."""
 
 import contextlib
-import json
+import functools
+import itertools
 import random
 import re
 import signal
@@ -10,31 +11,32 @@ import subprocess
 import sys
 import threading
 import time
-import urllib.request
 
+import requests
 from counter_client import Counters
 
 SIZE = 3
-OPTIONS = ["--heartbeat-interval", "0.2", "--peer-timeout", "1.5"]
-SENDER = re.compile(rb'"sender":\["[^"]*","([^"]*)"')  # the address of a node, in its messages
+OPTIONS = ["--heartbeat-interval", "0.2", "--peer-timeout", "1.5", "--drain-timeout", "2"]
+FAULTS = ["kill", "stop", "pause", "partition", "full key table"]
+RESPONSE_LOSS = 0.02  # the probability that a client's connection is cut instead
+SENDER = re.compile(rb'"sender":.*?"(127\.0\.0\.1:[0-9]+)"')  # in a peer request
 
 
 class Relay:
-    """Passes on the connections to a node.
+    """Forwards connections to a port, and cuts one when `allow(sender, is_response)` is false.
 
-    `passes(sender, is_answer)` decides about each piece of data.  If it returns False, the
-    connection ends.  The sender is the address of another node, or "" for a client.
+    `sender` is the advertised address of the connecting node, or "" for a client.
     """
 
-    def __init__(self, port, passes):
+    def __init__(self, port, allow):
         self._port = port
-        self._passes = passes
+        self._allow = allow
         self._socket = socket.create_server(("127.0.0.1", 0), backlog=100)
         self.address = f"127.0.0.1:{self._socket.getsockname()[1]}"
         threading.Thread(target=self._accept, daemon=True).start()
 
     def close(self):
-        self._socket.shutdown(socket.SHUT_RDWR)
+        shut_down(self._socket)
         self._socket.close()
 
     def _accept(self):
@@ -45,82 +47,64 @@ class Relay:
 
     def _serve(self, client):
         with client, contextlib.suppress(OSError):
-            request = client.recv(65536)
-            sender = ""
-            if b"counter-signature" in request.lower():
-                while not SENDER.search(request):
-                    data = client.recv(65536)
-                    if not data:
-                        return
-                    request += data
-                sender = SENDER.search(request)[1].decode()
-            with socket.create_connection(("127.0.0.1", self._port), timeout=5) as node:
-                node.settimeout(None)
-                for one in (client, node):
-                    one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                answers = threading.Thread(
-                    target=self._copy, args=[node, client, sender, True], daemon=True
-                )
-                answers.start()
-                if self._passes(sender, False):
-                    node.sendall(request)
-                    self._copy(client, node, sender, False)
-                shut_down(node)
-                answers.join()
+            request, sender = identify(client)
+            if not self._allow(sender, False):
+                return
+            with socket.create_connection(("127.0.0.1", self._port)) as node:
+                for sock in (client, node):
+                    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                node.sendall(request)
+                arguments = [node, client, sender, True]
+                responses = threading.Thread(target=self._copy, args=arguments, daemon=True)
+                responses.start()
+                self._copy(client, node, sender, False)
+                responses.join()
 
-    def _copy(self, source, target, sender, is_answer):
+    def _copy(self, source, target, sender, is_response):
         with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                if not self._passes(sender, is_answer):
-                    break
+            while (data := source.recv(65536)) and self._allow(sender, is_response):
                 target.sendall(data)
         shut_down(source)
         shut_down(target)
 
 
-def shut_down(connection):
+def identify(sock):
+    """Read enough of a request to tell who sent it. Return those bytes and the sender."""
+    request = b""
+    while data := sock.recv(65536):
+        request += data
+        if not request.startswith(b"POST /internal"):
+            return request, ""
+        if match := SENDER.search(request):
+            return request, match[1].decode()
+    raise ConnectionResetError
+
+
+def shut_down(sock):
     with contextlib.suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
+        sock.shutdown(socket.SHUT_RDWR)
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return server.getsockname()[1]
 
 
 class FaultyCluster:
-    """The nodes, with relays in front of them for clients and for the other nodes."""
+    """Each node has one relay for its peers, and one for clients at `urls`."""
 
     def __init__(self, seed):
-        self.random = random.Random(seed)
-        self.answers_lost = 0.0  # the probability
-        self._cut_off = None  # the number of a node that the others cannot reach
-        self._processes = [None] * SIZE
-        self._ports = [find_free_port() for _ in range(SIZE)]
-        self._peer_relays = []
-        self._client_relays = []
-        for number, port in enumerate(self._ports):
-            self._peer_relays.append(Relay(port, self._passes_to(number)))
-            self._client_relays.append(Relay(port, self._passes_client))
+        self._random = random.Random(seed)
+        self._faults = itertools.cycle(self._random.sample(FAULTS, len(FAULTS)))
+        self._isolated = None  # the address of the node that is partitioned from its peers
+        self._ports = [free_port() for _ in range(SIZE)]
+        self._peer_relays = [
+            Relay(port, functools.partial(self._allow_peer, index))
+            for index, port in enumerate(self._ports)
+        ]
+        self._client_relays = [Relay(port, self._allow_client) for port in self._ports]
+        self._processes = [self._spawn(index) for index in range(SIZE)]
         self.urls = [f"http://{relay.address}" for relay in self._client_relays]
-
-    def _passes_to(self, receiver):
-        def passes(sender, _):
-            if self._cut_off is None:
-                return True
-            return self._cut_off not in (receiver, self._find_sender(sender))
-
-        return passes
-
-    def _find_sender(self, address):
-        addresses = [relay.address for relay in self._peer_relays]
-        return addresses.index(address)
-
-    def _passes_client(self, _, is_answer):
-        return not is_answer or self.random.random() >= self.answers_lost
-
-    def start(self, number, *options):
-        addresses = [relay.address for relay in self._peer_relays]
-        command = [sys.executable, "-m", "counter_server", "--port", str(self._ports[number])]
-        command += ["--advertise", addresses.pop(number), "--peers", ",".join(addresses)]
-        self._processes[number] = subprocess.Popen(
-            [*command, *OPTIONS, *options], stderr=subprocess.DEVNULL
-        )
 
     def close(self):
         for process in self._processes:
@@ -129,58 +113,66 @@ class FaultyCluster:
         for relay in (*self._peer_relays, *self._client_relays):
             relay.close()
 
-    def wait_until_ready(self, timeout_s=40):
-        """Wait until each node sees all others and holds their counts."""
-        until = time.monotonic() + timeout_s
-        while not all(self._is_ready(port) for port in self._ports):
-            assert time.monotonic() < until
+    def wait_until_in_sync(self):
+        """Wait until every node has pulled from all the others."""
+        deadline = time.monotonic() + 60
+        while not all(map(self._reaches_all_peers, self._ports)):
+            assert time.monotonic() < deadline
             time.sleep(0.1)
 
-    def _is_ready(self, port):
-        url = f"http://127.0.0.1:{port}/count?fresh=true&timeout=1"
-        try:
-            with urllib.request.urlopen(url, timeout=2) as answer:
-                return json.load(answer)["nodes"] == SIZE
-        except OSError:
-            return False
-
-    def counts(self, prefix):
-        """Return the counts of each node."""
-        found = []
+    def totals(self, prefix):
+        """Return each node's sum of the counters with a prefix."""
+        totals = []
         for port in self._ports:
             with Counters(f"http://127.0.0.1:{port}", discover=False) as counters:
-                found.append(dict(counters.counts(prefix)))
-        return found
+                totals.append(sum(count for _, count in counters.counts(prefix)))
+        return totals
 
-    def disturb(self):
-        """Do one bad thing to one node, and end it after a while."""
-        number = self.random.randrange(SIZE)
-        process = self._processes[number]
-        fault = self.random.choice(["kill", "pause", "partition", "full", "stop"])
-        duration_s = self.random.uniform(0.5, 3)
-        if fault == "pause":
-            process.send_signal(signal.SIGSTOP)
-            time.sleep(duration_s)
-            process.send_signal(signal.SIGCONT)
-        elif fault == "partition":
-            self._cut_off = number
-            time.sleep(duration_s)
-            self._cut_off = None
-        else:
-            options = ["--max-idempotency-keys", "1"] if fault == "full" else []
-            process.send_signal(signal.SIGTERM if fault == "stop" else signal.SIGKILL)
-            process.wait()
-            self.start(number, *options)
-            if fault == "full":
+    def inject_fault(self):
+        """Subject a random node to the next fault, let it recover, and return the fault."""
+        fault = next(self._faults)
+        index = self._random.randrange(SIZE)
+        duration_s = self._random.uniform(0.5, 3)
+        match fault:
+            case "kill":
+                self._restart(index, signal.SIGKILL)
+            case "stop":
+                self._restart(index, signal.SIGTERM)
+            case "pause":
+                self._processes[index].send_signal(signal.SIGSTOP)
                 time.sleep(duration_s)
-                process = self._processes[number]
-                process.terminate()
-                process.wait()
-                self.start(number)
-        self.wait_until_ready()
+                self._processes[index].send_signal(signal.SIGCONT)
+            case "partition":
+                self._isolated = self._peer_relays[index].address
+                time.sleep(duration_s)
+                self._isolated = None
+            case "full key table":
+                self._restart(index, signal.SIGKILL, "--max-idempotency-keys", "1")
+                time.sleep(duration_s)
+                self._restart(index, signal.SIGTERM)
+        self.wait_until_in_sync()
         return fault
 
+    def _allow_peer(self, receiver, sender, is_response):
+        return self._isolated not in (self._peer_relays[receiver].address, sender)
 
-def find_free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+    def _allow_client(self, sender, is_response):
+        return not is_response or self._random.random() >= RESPONSE_LOSS
+
+    def _spawn(self, index, *options):
+        addresses = [relay.address for relay in self._peer_relays]
+        command = [sys.executable, "-m", "counter_server", "--port", str(self._ports[index])]
+        command += ["--advertise", addresses.pop(index), "--peers", ",".join(addresses)]
+        return subprocess.Popen([*command, *OPTIONS, *options])
+
+    def _restart(self, index, signal_number, *options):
+        self._processes[index].send_signal(signal_number)
+        self._processes[index].wait()
+        self._processes[index] = self._spawn(index, *options)
+
+    def _reaches_all_peers(self, port):
+        url = f"http://127.0.0.1:{port}/count?fresh=true&timeout=1"
+        try:
+            return requests.get(url, timeout=2).json().get("nodes") == SIZE
+        except requests.RequestException:
+            return False

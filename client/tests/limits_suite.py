@@ -1,10 +1,8 @@
-"""Runs the tests of the package `limits` with a counter as the storage.
+"""Runs the `limits` package's own tests against our storage.
 
-test_client_programs.py puts this file into the source distribution of `limits`, among its
-tests, and COUNTER_URI into the environment.
+test_deployments.py copies this file into the test folder of its source distribution.
 """
 
-import os
 import time
 
 import pytest
@@ -13,22 +11,19 @@ from limits.storage import storage_from_string
 
 from tests import test_storage, test_strategy
 
-URI = os.environ["COUNTER_URI"]
+URI = "counter://"  # uses COUNTER_SERVERS
 
 
 @pytest.fixture(autouse=True)
-def start_with_a_window():
-    """Let the next second be an even one, where windows of two seconds begin.
-
-    The tests expect a window to begin with the first hit, at the start of a second.
-    """
+def align_with_a_window():
+    """Start just before a two-second window, as the tests expect the first hit to open one."""
     storage_from_string(URI).reset()
     while int(time.time()) % 2 == 0:
         time.sleep(0.01)
 
 
 def choose_storage(tests, names, values):
-    """Return a class of tests that use one storage instead of all storages of `limits`."""
+    """Copy a test class, replacing its list of storages with ours."""
     methods = {name: test for name, test in vars(tests).items() if name.startswith("test_")}
     copy = type(tests.__name__, (), methods)
     return pytest.mark.parametrize(names, [values])(copy)

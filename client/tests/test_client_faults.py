@@ -1,105 +1,78 @@
-"""Everything counts exactly once, while nodes fail in every way."""
+"""Every increment counts exactly once while nodes are killed, paused and partitioned."""
 
-import itertools
-import threading
+import contextlib
+import os
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from counter_client import CounterError, Counters, Refused, new_key
+from counter_client import CounterError, Counters
 from faulty_cluster import FaultyCluster
 
-EACH = 2500  # increments of each of the eight threads
+PER_THREAD = 2500
+PAUSE_S = 0.005  # per increment, so that every workload lasts through several faults
+RUNS = int(os.environ.get("FAULT_RUNS", 1))
 
 
-def insist(call, *arguments):
-    """Repeat a call with one key until it succeeds, as the README tells programs to do."""
-    key = new_key()
-    while True:
+def retry(call, *arguments, key=None):
+    """Retry with the error's key until the call succeeds, as the README recommends."""
+    for _ in range(20):
         try:
             return call(*arguments, key=key, acks=2)
-        except Refused:
-            raise
-        except CounterError:
-            pass
+        except CounterError as error:
+            key, last_error = error.key, error
+    raise last_error
 
 
-def count_single(counters, name, pause):
-    for _ in range(EACH):
-        insist(counters.increment, name)
-        pause()
+def count_singly(counters, name):
+    for _ in range(PER_THREAD):
+        retry(counters.increment, name)
+        time.sleep(PAUSE_S)
 
 
-def count_repeatedly(counters, name, pause):
-    """Each request comes twice, as from a queue that delivers at least once."""
-    for number in range(EACH // 5):
+def count_with_redelivery(counters, name):
+    for number in range(PER_THREAD // 5):
         for _ in range(2):
-            counters_key = f"{name}-{number}"
-            while True:
-                try:
-                    counters.increment(name, 5, key=counters_key, acks=2)
-                    break
-                except CounterError:
-                    pass
-        pause()
+            retry(counters.increment, name, 5, key=f"{name}-{number}")
+        time.sleep(5 * PAUSE_S)
 
 
-def count_batches(counters, name, pause):
-    for _ in range(EACH // 50):
-        amounts = {f"{name}/{number}": 1 for number in range(50)}
-        insist(counters.increment_many, amounts)
-        pause(10)
+def count_in_batches(counters, name):
+    for _ in range(PER_THREAD // 50):
+        retry(counters.increment_many, {f"{name}/{number}": 1 for number in range(50)})
+        time.sleep(50 * PAUSE_S)
 
 
-def count_buffered(counters, name, pause):
+def count_buffered(counters, name):
     with counters.buffer(acks=2) as buffer:
-        for number in range(EACH):
+        for number in range(PER_THREAD):
             buffer.add(f"{name}/{number % 20}")
-            pause()
+            time.sleep(PAUSE_S)
         assert buffer.flush(60)
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", [0])  # others may be tried by hand
-def test_20_000_increments_count_exactly(seed, capsys):
-    cluster = FaultyCluster(seed)
-    is_over = threading.Event()
-    errors = []
-    try:
-        for number in range(3):
-            cluster.start(number)
-        cluster.wait_until_ready()
-        cluster.answers_lost = 0.02
-        counters = Counters(cluster.urls, discover=False)
-
-        def work(count, name):
-            def pause(times=1):
-                is_over.wait(times * cluster.random.uniform(0, 0.01))
-
-            try:
-                count(counters, name, pause)
-            except Exception as error:
-                errors.append(error)
-
-        threads = []
-        kinds = [count_single, count_repeatedly, count_batches, count_buffered]
-        for number, count in enumerate(kinds * 2):
-            name = f"test/{count.__name__}/{number}"
-            threads.append(threading.Thread(target=work, args=[count, name]))
-        for thread in threads:
-            thread.start()
-        faults = []
-        while any(thread.is_alive() for thread in threads):
-            faults.append(cluster.disturb())
-        for thread in threads:
-            thread.join()
-        counters.close()
-        cluster.wait_until_ready()
-        counts = cluster.counts("test/")
-    finally:
-        is_over.set()
-        cluster.close()
-    assert errors == []
-    with capsys.disabled():
-        sums = [sum(values.values()) for values in counts]
-        kinds = {kind: len(list(group)) for kind, group in itertools.groupby(sorted(faults))}
-        print(f"\nseed {seed}: faults {kinds}, counted at each node: {sums}")
-    assert sums == [8 * EACH] * 3
+@pytest.mark.parametrize("seed", range(RUNS))
+def test_20_000_increments_count_exactly(seed):
+    workloads = [count_singly, count_with_redelivery, count_in_batches, count_buffered] * 2
+    names = [f"{work.__name__}-{number}" for number, work in enumerate(workloads)]
+    with (
+        contextlib.closing(FaultyCluster(seed)) as cluster,
+        Counters(cluster.urls, discover=False) as counters,
+        ThreadPoolExecutor(len(workloads)) as pool,
+    ):
+        cluster.wait_until_in_sync()
+        tasks = [
+            pool.submit(work, counters, name)
+            for work, name in zip(workloads, names, strict=True)
+        ]
+        faults = Counter()
+        while not all(task.done() for task in tasks):
+            faults[cluster.inject_fault()] += 1
+        print(f"faults: {dict(faults)}")
+        for task in tasks:
+            task.result()
+        cluster.wait_until_in_sync()
+        totals = {name: cluster.totals(name) for name in names}
+    assert totals == {name: [PER_THREAD] * 3 for name in names}

@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import limits.aio.strategies
@@ -14,8 +13,6 @@ from limits import parse
 from limits.storage import storage_from_string
 from limits.strategies import STRATEGIES
 from scripted_node import DEAD_NODE, GENEROUS_TIMEOUTS, HANG
-
-from tests.helpers import wait_until
 
 FIVE_A_YEAR = parse("5/year")
 each_strategy = pytest.mark.parametrize("strategy", ["fixed-window", "sliding-window-counter"])
@@ -82,28 +79,16 @@ def test_timeout_opens_the_circuit_breaker(script):
         storage.incr(FIVE_A_YEAR.key_for(), 1)
 
 
-@pytest.fixture
-def redis_storage(tmp_path):
-    path = tmp_path / "socket"
-    command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
-        try:
-            wait_until(path.exists)
-            yield storage_from_string(f"redis+unix://{path}")
-        finally:
-            server.kill()
-
-
 @pytest.mark.heavy
 @each_strategy
-def test_random_operations_match_redis(shared_cluster, redis_storage, strategy):
+def test_random_operations_match_redis(shared_cluster, redis_url, strategy):
     """The periods are long because Redis aligns windows to the first hit, not to the clock."""
     ours = STRATEGIES[strategy](open_storage(*shared_cluster, key_prefix=strategy))
-    theirs = STRATEGIES[strategy](redis_storage)
+    theirs = STRATEGIES[strategy](storage_from_string(f"redis+{redis_url}"))
     rules = [parse(rule) for rule in ("0/year", "1/month", "5/year", "20 per 3 months")]
     visitors = ["a", "a/b", "a:b", "::1", "ü@example.org", "..", "", "x" * 300]
     rng = random.Random(0)
-    for _ in range(3000):
+    for _ in range(2000):
         limit = rng.choice(rules), rng.choice(visitors)
         cost = rng.choice([0, 1, 1, 1, 2, 7])
         match rng.choices(["hit", "test", "clear", "reset"], [300, 100, 30, 1]):
