@@ -47,6 +47,7 @@ class ClusterClock:
         self.is_known = wall() > EARLIEST_TIME
         self._offset = wall() - monotonic()
         self._peer_offsets: dict[str, float] = {}  # by node id
+        self._in_doubt: set[str] = set()  # peers that cannot vote until their next reading
         self._was_confirmed = False  # several clocks have agreed on _offset
         self._has_quorum = False
         self._horizon_offset = min(self._offset, horizon - monotonic())
@@ -74,8 +75,15 @@ class ClusterClock:
         if now - sent_at > MAX_ROUND_TRIP_S:
             return
         previous_skew = self.skew(node_id)
+        offset = wall_time - (sent_at + now) / 2
         with self._lock:
-            self._peer_offsets[node_id] = wall_time - (sent_at + now) / 2
+            if node_id not in self._peer_offsets and not agree(offset, self.wall() - now):
+                # A peer with the same error may be this one's crashed predecessor. It has to
+                # respond again before it votes, or one machine could outvote this one.
+                readings = self._peer_offsets.items()
+                self._in_doubt |= {id for id, other in readings if agree(offset, other)}
+            self._peer_offsets[node_id] = offset
+            self._in_doubt.discard(node_id)
         if abs(self.skew(node_id) - previous_skew) > LOGGED_SKEW_S:
             log.info("peer clock changed: id=%s skew_s=%.1f", node_id, self.skew(node_id))
 
@@ -92,9 +100,10 @@ class ClusterClock:
             was_known = self.is_known
             readings = self._peer_offsets.items()
             self._peer_offsets = {id: offset for id, offset in readings if id in active}
+            self._in_doubt.intersection_update(active)
             previous = self._offset
             self._count_votes(own, dead_count)
-            if not self._has_quorum or abs(self._offset - previous) > MAX_SKEW_S:
+            if not self._has_quorum or not agree(self._offset, previous):
                 self._stable_since = self.monotonic()
             self._advance_horizon()
             is_known = self.is_known
@@ -105,9 +114,12 @@ class ClusterClock:
 
     def _count_votes(self, own: float, dead_count: int) -> None:
         earliest = EARLIEST_TIME - self.monotonic()
-        votes = [offset for offset in (own, *self._peer_offsets.values()) if offset > earliest]
+        peers = [
+            offset for id, offset in self._peer_offsets.items() if id not in self._in_doubt
+        ]
+        votes = [offset for offset in (own, *peers) if offset > earliest]
         median = statistics.median_low(votes or [own])
-        agreeing = sum(abs(vote - median) <= MAX_SKEW_S for vote in votes)
+        agreeing = sum(agree(vote, median) for vote in votes)
         self._has_quorum = 2 * agreeing > len(votes) + dead_count
         if self._was_confirmed and not self._has_quorum:
             return  # the monotonic clock carries the last agreed time forward
@@ -120,6 +132,11 @@ class ClusterClock:
         is_jump = self._offset - self._horizon_offset > MAX_SKEW_S
         if not is_jump or self.monotonic() - self._stable_since >= JUMP_PROBATION_S:
             self._horizon_offset = self._offset
+
+
+def agree(one: float, other: float) -> bool:
+    """Return whether two clock readings are close enough to count as the same time."""
+    return abs(one - other) <= MAX_SKEW_S
 
 
 def boot_clock() -> float:

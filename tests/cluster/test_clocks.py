@@ -21,7 +21,7 @@ class Machine:
 
     def vote(self, dead=0, **peer_errors):
         """Read the clocks of the active peers, and return the error of cluster time."""
-        for node_id, error_s in peer_errors.items():
+        for node_id, error_s in 2 * list(peer_errors.items()):  # a join and a heartbeat
             self.clock.record(node_id, START + self.elapsed_s + error_s, self.elapsed_s)
         self.clock.update(peer_errors, dead)
         return self.clock.now() - START - self.elapsed_s
@@ -87,6 +87,13 @@ def test_a_node_that_is_gone_has_no_vote(machine, dead):
     machine.vote(a=-1e6)
     assert machine.vote(dead=dead) == 0
     assert machine.clock.is_known
+
+
+def test_a_crashed_node_and_its_successor_do_not_both_vote(machine):
+    for node_id in ("crashed", "successor"):
+        machine.clock.record(node_id, START + 1e6, sent_at=0)
+    machine.clock.update({"crashed", "successor"}, dead_count=0)
+    assert machine.clock.now() == START
 
 
 def test_skew_is_logged_once(machine, caplog):
