@@ -80,6 +80,7 @@ class Router:
         self._timeout = timeout
         self._connect_deadline = connect_deadline
         self._discover = discover
+        self._has_discovered = False
         self._discover_at = 0.0
         seeds = [Node(url, options) for url in dict.fromkeys(urls)]
         self._seeds = ProcessLocal(lambda: jitter.sample(seeds, len(seeds)))  # spreads load
@@ -198,7 +199,10 @@ class Router:
         source = self.nodes()[0]
         if source.failed_recently:
             return
-        self._discover_at = now + DISCOVERY_INTERVAL_S
+        if self._has_discovered:
+            # Other threads carry on with the current members. The first time, they must ask
+            # too, or they would disagree with other clients about where a counter belongs.
+            self._discover_at = now + DISCOVERY_INTERVAL_S
         # Leave most of the time to the request that is waiting.
         deadline = now + min(self._timeout, (deadline - now) / 3)
         response = source.send(GET_PEERS, self._attempt_timeout(deadline))
@@ -209,8 +213,8 @@ class Router:
             self._members = [
                 node for node in members if node in known or self._verify(node, deadline)
             ]
-        elif source.failed_recently:
-            self._discover_at = 0.0  # the next call asks another node
+        self._has_discovered = True
+        self._discover_at = 0.0 if source.failed_recently else now + DISCOVERY_INTERVAL_S
 
     def _list_members(self, response: Response) -> list[Node]:
         """Return the members in a `GET /peers` response, unless the seeds cover them all."""

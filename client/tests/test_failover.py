@@ -6,6 +6,7 @@ import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -291,10 +292,12 @@ def test_sessions_keep_the_key_table_small(connect):
 def test_clients_with_different_seeds_agree_on_a_counters_node(shared_cluster, connect):
     aliases = [url.replace("127.0.0.1", "localhost") for url in shared_cluster]
     clients = [connect(url, discover=True) for url in aliases]
-    choices = [
-        [client.increment(f"hashed/{number}", max=3).node for number in range(50)]
-        for client in clients
-    ]
+    names = [f"hashed/{number}" for number in range(50)]
+    with ThreadPoolExecutor(8) as pool:  # the first calls overlap with discovery
+        choices = [
+            [count.node for count in pool.map(partial(client.increment, max=3), names)]
+            for client in clients
+        ]
     assert choices[0] == choices[1] == choices[2]
     assert set(choices[0]) == set(shared_cluster)
 
