@@ -19,13 +19,13 @@ SIZE = 3
 OPTIONS = ["--heartbeat-interval", "0.2", "--peer-timeout", "1.5", "--drain-timeout", "2"]
 FAULTS = ["kill", "stop", "pause", "partition", "full key table"]
 RESPONSE_LOSS = 0.02  # the probability that a client's connection is cut instead
-SENDER = re.compile(rb'"sender":.*?"(127\.0\.0\.1:[0-9]+)"')  # in a peer request
+SENDER = re.compile(rb'"sender":"([^"]*)"')  # in a peer request
 
 
 class Relay:
     """Forwards connections to a port, and cuts one when `allow(sender, is_response)` is false.
 
-    `sender` is the advertised address of the connecting node, or "" for a client.
+    `sender` is the id of the connecting node, or "" for a client.
     """
 
     def __init__(self, port, allow):
@@ -96,11 +96,10 @@ class FaultyCluster:
     def __init__(self, seed):
         self._random = random.Random(seed)
         self._faults = itertools.cycle(self._random.sample(FAULTS, len(FAULTS)))
-        self._isolated = None  # the address of the node that is partitioned from its peers
+        self._isolated = ()  # the port and id of a node that is partitioned from its peers
         self._ports = [free_port() for _ in range(SIZE)]
         self._peer_relays = [
-            Relay(port, functools.partial(self._allow_peer, index))
-            for index, port in enumerate(self._ports)
+            Relay(port, functools.partial(self._allow_peer, port)) for port in self._ports
         ]
         self._client_relays = [Relay(port, self._allow_client) for port in self._ports]
         self._processes = [self._spawn(index) for index in range(SIZE)]
@@ -143,9 +142,11 @@ class FaultyCluster:
                 time.sleep(duration_s)
                 self._processes[index].send_signal(signal.SIGCONT)
             case "partition":
-                self._isolated = self._peer_relays[index].address
+                port = self._ports[index]
+                node_id = requests.get(f"http://127.0.0.1:{port}/peers").json()["self"]["id"]
+                self._isolated = (port, node_id)
                 time.sleep(duration_s)
-                self._isolated = None
+                self._isolated = ()
             case "full key table":
                 self._restart(index, signal.SIGKILL, "--max-idempotency-keys", "1")
                 time.sleep(duration_s)
@@ -153,8 +154,8 @@ class FaultyCluster:
         self.wait_until_in_sync()
         return fault
 
-    def _allow_peer(self, receiver, sender, is_response):
-        return self._isolated not in (self._peer_relays[receiver].address, sender)
+    def _allow_peer(self, port, sender, is_response):
+        return port not in self._isolated and sender not in self._isolated
 
     def _allow_client(self, sender, is_response):
         return not is_response or self._random.random() >= RESPONSE_LOSS
