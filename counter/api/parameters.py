@@ -115,7 +115,8 @@ def parse_bounds(query: Query) -> Bounds:
     return bounds
 
 
-def check_amount(amount: object, allow_zero: bool) -> None:
+def check_amount(amount: object, allow_zero: bool = False) -> None:
+    """Validate a decoded JSON value as an amount. Booleans and floats are rejected."""
     if type(amount) is not int or abs(amount) > MAX_AMOUNT:
         raise HttpError(400, INVALID_AMOUNT.format(amount))
     if amount == 0 and not allow_zero:
@@ -132,7 +133,7 @@ def parse_batch(body: bytes) -> dict[str, int]:
     for name, amount in amounts.items():
         try:
             check_name(name)
-            check_amount(amount, allow_zero=False)
+            check_amount(amount)
         except HttpError as error:
             raise HttpError(400, f"{name[:100]}: {error.detail}") from None
     return amounts

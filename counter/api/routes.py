@@ -88,7 +88,7 @@ def handle_request(app: AppContext, head: RequestHead, connection: RequestHandle
         response = HttpError(500, "internal error; see the node's log").to_response()
     if cors_headers:
         response.headers += cors_headers
-    app.request_times.observe(path, response.status, perf_counter() - started_at)
+    app.request_metrics.observe(path, response.status, perf_counter() - started_at)
     return response
 
 

@@ -160,19 +160,23 @@ def _read_headers(rfile: BufferedIOBase, remaining: int) -> dict[str, str]:
     headers: dict[str, str] = {}
     while (line := rfile.readline(remaining)) != b"\r\n":
         remaining -= len(line)
-        match = HEADER_LINE.fullmatch(line.decode("latin-1"))
-        if match is None:
-            if remaining == 0:
-                raise HttpError(431, f"the headers must not exceed {MAX_HEAD_BYTES} bytes")
-            raise HttpError(400, "malformed header: send NAME: VALUE and CRLF")
-        name = match[1].lower()
-        if name not in headers:
-            headers[name] = match[2].strip(" \t")
-        elif name in SINGLETON_HEADERS:
-            raise HttpError(400, f"send the {name} header only once")
-        else:
-            headers[name] += ", " + match[2].strip(" \t")
+        if not remaining:
+            raise HttpError(431, f"the headers must not exceed {MAX_HEAD_BYTES} bytes")
+        name, value = _parse_header(line)
+        if name in headers:
+            if name in SINGLETON_HEADERS:
+                raise HttpError(400, f"send the {name} header only once")
+            value = f"{headers[name]}, {value}"
+        headers[name] = value
     return headers
+
+
+@lru_cache(maxsize=128)  # clients repeat most of their headers in every request
+def _parse_header(line: bytes) -> tuple[str, str]:
+    match = HEADER_LINE.fullmatch(line.decode("latin-1"))
+    if match is None:
+        raise HttpError(400, "malformed header: send NAME: VALUE and CRLF")
+    return match[1].lower(), match[2].strip(" \t")
 
 
 def _content_length(headers: Mapping[str, str]) -> int | None:

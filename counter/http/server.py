@@ -29,8 +29,10 @@ from counter.http.protocol import (
     read_head,
 )
 from counter.runtime.credentials import Certificates
+from counter.runtime.logs import ThrottledLog
 
 log = logging.getLogger("counter.http")
+throttled_log = ThrottledLog(log, monotonic)
 
 DEADLINE_CHECK_INTERVAL_S = 0.5
 SLOW_ACCEPT_S = 0.001  # several times what an accept takes without contention
@@ -175,7 +177,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         """Wrap the socket for TLS, leaving the handshake to handle()."""
         self.slot = self.server.connections[self.request]
         self.has_certificate = False
-        self.command = self.request_version = ""
+        self.command = ""
         self._accepted_socket = self.request
         self.request.setblocking(True)  # on BSD it inherits the listener's mode
         self._is_tls = self.request.recv(1, socket.MSG_PEEK) == bytes([TLS_HANDSHAKE])
@@ -196,7 +198,9 @@ class RequestHandler(BaseHTTPRequestHandler):
                 self.connection.do_handshake()
             except ssl.SSLError as error:
                 client = self.address_string()
-                log.warning("TLS handshake failed: client=%s reason=%s", client, error.reason)
+                throttled_log.warning(
+                    "TLS handshake failed: client=%s reason=%s", client, error.reason
+                )
                 return
             self.has_certificate = self.connection.getpeercert(binary_form=True) is not None
         super().handle()

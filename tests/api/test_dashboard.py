@@ -336,6 +336,7 @@ def test_a_token_decides_what_the_page_offers(page, guarded_node, token):
         page.click("#add")
         page.wait_for("#toast", "this token can only change counters that start with")
     assert guarded_node.count("orders") == 5
+    page.wait_for("#about", " MB")  # this text moves the button
     page.click("#sign-out")
     page.wait_for("#sign-in", "This node requires a token")
 

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from counter.api.prometheus import RequestTimes
+from counter.runtime.prometheus import RequestMetrics
 from tests.helpers import DEADLINE_S, connect, run_node, wait_until
 
 
@@ -85,7 +85,7 @@ def test_the_log_tells_when_a_limit_is_reached_and_when_there_is_room_again(
     wait_until(lambda: f"limit reached: {option}" in caplog.messages)
     for client in clients:
         client.close()
-    wait_until(lambda: f"there is room again: {option}" in caplog.messages)
+    wait_until(lambda: f"back under limit: {option}" in caplog.messages)
 
 
 def test_the_state_of_peers_and_of_the_data_file_are_metrics(start_node, tmp_path):
@@ -108,7 +108,7 @@ def test_the_state_of_peers_and_of_the_data_file_are_metrics(start_node, tmp_pat
     "duration_s, bucket", [(0.00005, "0.0001"), (0.0001, "0.0001"), (0.3, "1")]
 )
 def test_a_duration_is_in_its_bucket_and_in_all_larger_ones(duration_s, bucket):
-    times = RequestTimes()
+    times = RequestMetrics()
     times.observe("/count", 200, duration_s)
     metrics = read_metrics(times.format())
     name = "counter_http_request_duration_seconds"

@@ -1,0 +1,93 @@
+"""The Prometheus text exposition format (version 0.0.4), and request metrics."""
+
+import threading
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import accumulate
+
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+# These series start at 0 for every route. Otherwise rate() would miss the first error.
+ALERT_STATUSES = (500, 503, 507)
+
+# Upper bounds of the latency buckets, in seconds.
+BUCKETS_S = (1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0)
+
+
+@dataclass(frozen=True)
+class Sample:
+    """One value of a metric."""
+
+    labels: Mapping[str, object]
+    value: object
+    suffix: str = ""  # appended to the metric name, such as "_bucket"
+
+
+def format_family(name: str, help: str, samples: Iterable[Sample], kind: str = "gauge") -> str:
+    """Format a metric with labels."""
+    lines = [f"# HELP {name} {help}\n# TYPE {name} {kind}\n"]
+    for sample in samples:
+        pairs = [f'{label}="{_escape(text)}"' for label, text in sample.labels.items()]
+        labels = "{" + ",".join(pairs) + "}" if pairs else ""
+        lines.append(f"{name}{sample.suffix}{labels} {sample.value}\n")
+    return "".join(lines)
+
+
+def _escape(text: object) -> str:
+    return str(text).replace("\\", "\\\\").replace('"', '\\"')
+
+
+def format_metric(name: str, help: str, value: object, kind: str = "gauge") -> str:
+    """Format a metric without labels."""
+    return format_family(name, help, [Sample({}, value)], kind)
+
+
+@dataclass(slots=True)
+class _RouteStats:
+    by_status: dict[int, int] = field(default_factory=lambda: defaultdict(int))
+    by_bucket: list[int] = field(default_factory=lambda: [0] * (len(BUCKETS_S) + 1))
+    total_s: float = 0.0
+
+    def histogram(self, route: str) -> Iterator[Sample]:
+        bounds = [*(f"{bound:g}" for bound in BUCKETS_S), "+Inf"]
+        for bound, count in zip(bounds, accumulate(self.by_bucket), strict=True):
+            yield Sample({"route": route, "le": bound}, count, "_bucket")
+        yield Sample({"route": route}, self.total_s, "_sum")
+        yield Sample({"route": route}, sum(self.by_bucket), "_count")
+
+
+class RequestMetrics:
+    """Request counts and latency histograms by route. Thread-safe."""
+
+    def __init__(self, routes: Iterable[str] = ()) -> None:
+        self._lock = threading.Lock()  # guards _routes and its values
+        self._routes = defaultdict[str, _RouteStats](_RouteStats)
+        for route in routes:
+            self._routes[route].by_status.update(dict.fromkeys(ALERT_STATUSES, 0))
+
+    def observe(self, route: str, status: int, duration_s: float) -> None:
+        """Record one completed request."""
+        bucket = bisect_left(BUCKETS_S, duration_s)
+        with self._lock:
+            stats = self._routes[route]
+            stats.by_status[status] += 1
+            stats.by_bucket[bucket] += 1
+            stats.total_s += duration_s
+
+    def format(self) -> str:
+        """Format the request counter and the latency histogram."""
+        counts: list[Sample] = []
+        durations: list[Sample] = []
+        with self._lock:
+            for route, stats in self._routes.items():
+                for status, count in stats.by_status.items():
+                    counts.append(Sample({"route": route, "status": status}, count))
+                if any(stats.by_bucket):
+                    durations += stats.histogram(route)
+        text = format_family(
+            "counter_http_requests_total", "HTTP requests.", counts, "counter"
+        )
+        name = "counter_http_request_duration_seconds"
+        return text + format_family(name, "HTTP request latency.", durations, "histogram")
