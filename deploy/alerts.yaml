@@ -81,6 +81,10 @@ groups:
           "limit", "--max-connections", "", "")
           or label_replace(counter_counters / counter_counters_limit,
           "limit", "--max-counters", "", "")
+          or label_replace(counter_windows / counter_windows_limit,
+          "limit", "--max-windows", "", "")
+          or label_replace(counter_tombstones / counter_tombstones_limit,
+          "limit", "--max-tombstones", "", "")
           or label_replace(counter_idempotency_keys / counter_idempotency_keys_limit,
           "limit", "--max-idempotency-keys", "", "")
           or label_replace(process_open_fds{job="counter"} / process_max_fds,

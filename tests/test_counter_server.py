@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 
-from counter.storage.datafile import lock_file
+from counter.storage.datafile import lock_data_file
 from tests.helpers import DEADLINE_S, PROGRAM, get_problem, wait_until, write_private
 
 
@@ -94,7 +94,7 @@ def test_a_second_signal_ends_a_node_that_still_waits_for_its_peers(start_proces
 def test_a_node_that_cannot_start_says_why_in_one_line(node, tmp_path):
     data = str(tmp_path / "data")
     port = str(node.node.server.port)
-    with lock_file(data):
+    with lock_data_file(data):
         for option, value, status, reason in (
             ("--data", data, 1, "is in use by another process"),
             ("--port", port, 1, f"cannot listen on 127.0.0.1 port {port}"),

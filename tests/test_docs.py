@@ -9,7 +9,6 @@ import contextlib
 import dataclasses
 import re
 import shlex
-import sqlite3
 import subprocess
 import urllib.parse
 
@@ -81,7 +80,7 @@ def send_like_curl(nodes, command):
 
 def agree(nodes):
     """Return whether all nodes hold the same counts."""
-    first, *others = [node.node.counter.contents() for node in nodes]
+    first, *others = [node.node.counter.vector() for node in nodes]
     return all(vector == first for vector in others)
 
 
@@ -104,14 +103,11 @@ def test_requests_return_what_the_document_shows(path, cluster):
 
 def test_commands_for_data_files_move_all_counts(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("signal.signal", lambda *_: None)  # `export` would change this process
+    monkeypatch.setattr("signal.signal", lambda *_: None)  # main() installs handlers
     with run_node(data="counter.db") as node:
         node.post("/increment/visits?durable=true")
     for command, _ in find_commands(read("docs/data.md")):
-        if command.startswith("sqlite3 "):
-            _, file, statement = shlex.split(command)
-            sqlite3.connect(file).execute(statement).connection.close()
-        elif command.startswith(
+        if command.startswith(
             ("python counter_server.py export", "python counter_server.py import")
         ):
             program, _, output = command.partition(" > ")
@@ -120,7 +116,7 @@ def test_commands_for_data_files_move_all_counts(tmp_path, monkeypatch):
         elif not command.startswith("python "):
             subprocess.run(["sh", "-ec", command], check=True)
     with run_node(data="new.db", cluster="counter-2") as node:
-        assert node.count("visits") == 4712
+        assert node.count("visits") == 1
 
 
 def test_commands_that_start_a_node_have_valid_options(tmp_path, monkeypatch):

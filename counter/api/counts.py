@@ -146,7 +146,7 @@ def _events(request: Request) -> Stream:
         # The token file can change while the stream is open.
         while not app.waiters.is_closed and app.tokens.find_grant(request.head.headers):
             # Subscribe before reading the value, or a change between the two would be missed.
-            app.counter.subscribe(changed.set)
+            app.counter.subscribe(changed.set, name)
             fields = describe_counter(app, name, last=None) | _joining_flag(app)
             event = b""
             if fields != sent_fields:
@@ -161,4 +161,4 @@ def _events(request: Request) -> Stream:
             changed.wait(CHECK_INTERVAL_S)
             changed.clear()
     finally:
-        app.counter.unsubscribe(changed.set)
+        app.counter.unsubscribe(changed.set, name)

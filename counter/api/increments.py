@@ -5,26 +5,27 @@ disk (?durable=true). If the wait times out, the status is 202, and the incremen
 """
 
 import math
-import re
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
 from counter.api import parameters
 from counter.api.handlers import AppContext, Request, json_response
+from counter.api.idempotency import parse_key
 from counter.api.parameters import Query
 from counter.api.tokens import FULL_ACCESS
-from counter.crdt.bounds import NO_BOUNDS
 from counter.crdt.errors import (
     KeyReused,
     NotCounted,
     OutOfBounds,
+    StaleSession,
     TooManyCounters,
     TooManyKeys,
-    WindowEnded,
+    TooManyTombstones,
+    TooManyWindows,
 )
-from counter.crdt.identifiers import format_increment_id
-from counter.crdt.store import IncrementResult
+from counter.crdt.identifiers import Key, format_increment_id
+from counter.crdt.store import NO_BOUNDS, IncrementResult
 from counter.crdt.windows import parse_series
 from counter.http.protocol import Headers, HttpError, Response, stopping
 
@@ -33,10 +34,6 @@ JOIN_WAIT_S = 1.0  # a new node needs a moment to hear from its peers
 TIME_UNKNOWN = (
     "keys and windows need the cluster time, but this node has not joined yet or its clock"
     " disagrees with its peers"
-)
-
-UUID7 = re.compile(
-    r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}\Z", re.IGNORECASE
 )
 
 
@@ -134,11 +131,17 @@ def to_http_error(error: NotCounted) -> HttpError:
             detail = "this node cannot create another counter (--max-counters)"
             return HttpError(507, detail, cause="counters-full")
         case TooManyKeys():
-            detail = "this node cannot store another idempotency key now"
+            detail = "the idempotency table is full (--max-idempotency-keys)"
             return HttpError(503, detail, (("Retry-After", "60"),), cause="keys-full")
-        case WindowEnded():
-            detail = "that window has already expired on this node; use another node"
-            return HttpError(503, detail, cause="window-ended")
+        case TooManyWindows():
+            detail = "this node cannot create another time window (--max-windows)"
+            return HttpError(507, detail, cause="windows-full")
+        case TooManyTombstones():
+            detail = "this node cannot remember another deleted counter (--max-tombstones)"
+            return HttpError(507, detail, cause="tombstones-full")
+        case StaleSession():
+            detail = "this session has moved on to a higher request number"
+            return HttpError(409, detail, cause="session-stale")
     return stopping()
 
 
@@ -151,7 +154,7 @@ def _retry_after(name: str, at: float, now: float) -> Headers:
     return (("Retry-After", str(seconds)),) if seconds > 0 else ()
 
 
-def _admit_write(request: Request, names: Iterable[str]) -> str | None:
+def _admit_write(request: Request, names: Iterable[str]) -> Key | None:
     """Raise HttpError unless the client may change these counters now.
 
     Returns:
@@ -165,9 +168,7 @@ def _admit_write(request: Request, names: Iterable[str]) -> str | None:
         _require_cluster_time(app)
     if header is None:
         return None
-    key = parameters.parse_idempotency_key(header)
-    _check_key_age(key, app.now(), app.config.idempotency_window)
-    return request.grant.scope_key(key)
+    return parse_key(header, request.grant, app.now() - app.config.idempotency_window)
 
 
 def _require_cluster_time(app: AppContext) -> None:
@@ -185,17 +186,6 @@ def _require_current_counts(app: AppContext) -> None:
     if not app.waiters.wait(lambda: not app.readiness.is_joining, JOIN_WAIT_S):
         detail = "min, max and resets need current counts, but this node is still joining"
         raise HttpError(503, detail, (("Retry-After", "1"),), cause="not-ready")
-
-
-def _check_key_age(key: str, now: float, window_s: float) -> None:
-    """Reject an expired UUIDv7. Its first 48 bits are Unix time in milliseconds."""
-    match = UUID7.match(key)
-    if match is None:
-        return
-    created_at = int(match[1] + match[2], 16) / 1000
-    if now - created_at > window_s:
-        detail = "this idempotency key is a UUIDv7 that is older than --idempotency-window"
-        raise HttpError(400, detail, cause="key-too-old")
 
 
 def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:

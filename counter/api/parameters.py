@@ -9,11 +9,12 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import lru_cache
+from math import inf
 from typing import Any
 
-from counter.crdt.bounds import NO_BOUNDS, Bounds
+from counter.crdt.changes import MAX_AMOUNT, MAX_BATCH
 from counter.crdt.identifiers import Dot, parse_increment_id
-from counter.crdt.validation import MAX_AMOUNT, MAX_BATCH, MAX_KEY
+from counter.crdt.store import NO_BOUNDS, Bounds
 from counter.crdt.windows import (
     CONTROL_CHARACTERS,
     MAX_NAME,
@@ -41,7 +42,6 @@ UNIX_TIME = re.compile(r"([0-9]{1,19})(?:\.[0-9]{1,9})?")
 # An unescaped "+" in a query string arrives as a space.
 RFC_3339 = re.compile(r"([0-9-]{10}T[0-9:]{8})(?:\.[0-9]{1,9})?(Z|[-+ ][0-9:]{5})")
 PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME}}}")
-KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY}}})\1\Z')  # optionally quoted
 
 
 # Counter names.
@@ -107,12 +107,12 @@ def parse_amount_text(text: str) -> int:
 
 def parse_bounds(query: Query) -> Bounds:
     """Return the range that the new count must fall within."""
-    bounds = NO_BOUNDS
-    if "min" in query:
-        bounds = bounds._replace(least=parse_amount_text(query["min"]))
-    if "max" in query:
-        bounds = bounds._replace(most=parse_amount_text(query["max"]))
-    return bounds
+    if "min" not in query and "max" not in query:
+        return NO_BOUNDS
+    return Bounds(
+        minimum=parse_amount_text(query["min"]) if "min" in query else -inf,
+        maximum=parse_amount_text(query["max"]) if "max" in query else inf,
+    )
 
 
 def check_amount(amount: object, allow_zero: bool = False) -> None:
@@ -176,14 +176,6 @@ def parse_after(query: Query) -> list[Dot]:
     if "after" not in query:
         return []
     return [parse_dot(text) for text in query["after"].split(",")]
-
-
-def parse_idempotency_key(header: str) -> str:
-    """Return the key in an Idempotency-Key header, without surrounding quotes."""
-    match = KEY.match(header)
-    if match is None:
-        raise HttpError(400, "Idempotency-Key must be 1 to 255 visible ASCII characters")
-    return match[2]
 
 
 # Other parameters.

@@ -1,109 +1,108 @@
-"""The state of a node: the histories of all replicas, and the values that follow from them.
+"""The replicated state, and the counter values that follow from it.
 
-The value of a counter is the sum of its increments in all histories.  Increments that were
-cancelled, or erased by a reset, do not count.
+A counter's value is the sum of its increments in all replicas, except those that a reset has
+erased or a cancellation has marked as duplicates.
 
-The most important rule: a node holds each history from its first increment up to some
-sequence, without gaps.  So one number for each history tells exactly which increments are
-counted here.  These numbers are the vector of the node.  A change that would leave a gap is
-refused.
+The central invariant is that a node has applied a gapless prefix of every replica. One number
+per replica, the version vector, therefore says exactly which increments its values include.
 """
 
-import math
-import sys
-from bisect import bisect_left
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import defaultdict, deque
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import TypeVar
 
+from .cancellations import CancellationLog
 from .changes import (
     NO_ENTRY,
-    Batch,
     Cancellation,
-    Change,
     Delta,
     Entry,
     IdempotencyRecord,
+    Kind,
+    Removal,
     Reset,
     VersionVector,
 )
-from .identifiers import MAX_SEQUENCE, Dot, Replica
-from .keys import IdempotencyTable
-from .replica import ReplicaState, append_items
+from .idempotency import IdempotencyTable, PackedRecord, pack_record, unpack_record
+from .identifiers import Dot, Replica
+from .snapshot import PackedReset, ReplicaSnapshot, Snapshot, Tail
 from .table import CounterTable
 
-MAX_FORGOTTEN = 2_000  # keys at once
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class ReplicaState:
+    """What a node knows about one replica. Every dict is keyed by counter name."""
+
+    # The replica's own writes, in sequence order so that recent changes are at the end.
+    entries: dict[str, Entry] = field(default_factory=dict)
+    resets: dict[str, PackedReset] = field(default_factory=dict)
+    # Which of them do not count, as derived from all resets and cancellations.
+    baselines: dict[str, Entry] = field(default_factory=dict)
+    erased_by: dict[str, Dot] = field(default_factory=dict)  # the reset behind each baseline
+    cancelled: dict[str, dict[int, int]] = field(default_factory=dict)  # {sequence: amount}
+
+    def erased_through(self, name: str) -> int:
+        """Return the sequence up to which resets have erased a counter's increments."""
+        return self.baselines.get(name, NO_ENTRY)[0]
+
+    def has_increments(self, name: str) -> bool:
+        """Return whether the replica has incremented a counter since it was last reset."""
+        sequence, _ = self.entries.get(name, NO_ENTRY)
+        is_reset = name in self.resets and self.resets[name].sequence == sequence
+        return sequence > self.erased_through(name) and not is_reset
+
+
+@dataclass(slots=True)
+class PartialDelta:
+    """The pages of a delta that have arrived so far."""
+
+    page_end: int = 0
+    through: int = 0
+    entries: dict[str, Entry] = field(default_factory=dict)
+    records: deque[PackedRecord] = field(default_factory=deque)
+    resets: dict[str, Reset] = field(default_factory=dict)
+
+    def extend(self, page: Delta) -> None:
+        self.page_end, self.through = page.page_end, page.through
+        _append(self.entries, page.entries)
+        self.records.extend(map(pack_record, page.records))
+        _append(self.resets, page.resets)
 
 
 class State:
-    """All histories that a node holds, and the values of its counters.  Not thread-safe."""
+    """The state of all replicas on one node. Not thread-safe."""
 
     def __init__(self) -> None:
-        self.vector: dict[Replica, int] = {}  # the last sequence of each history
+        self.vector: dict[Replica, int] = {}
         self.counters = CounterTable()
-        self.keys = IdempotencyTable()
-        self._histories: defaultdict[Replica, ReplicaState] = defaultdict(ReplicaState)
-        self._incomplete: dict[Replica, Delta] = {}  # the pages so far, merged into one
-        self.cancellations: dict[str, Cancellation] = {}  # by name; none is ever removed
-        # Cancellations that have no effect yet, by the replica whose increments are missing.
-        self._waiting: defaultdict[Replica, list[Cancellation]] = defaultdict(list)
-
-    def copy_without(self, replica: Replica) -> "State":
-        """Return a copy that lacks one history."""
-        copy = State()
-        for change in self.changes_since({replica: MAX_SEQUENCE}):
-            copy.merge(change)
-        return copy
+        self.records = IdempotencyTable()
+        self.cancellations = CancellationLog()
+        self.partial_deltas: dict[Replica, PartialDelta] = {}
+        self._replicas: defaultdict[Replica, ReplicaState] = defaultdict(ReplicaState)
+        # Cancellations that are not in effect yet, by the replica they are waiting for.
+        self._pending: defaultdict[Replica, list[Cancellation]] = defaultdict(list)
+        # By counter: the nonzero values of resets that are neither erased nor cancelled.
+        self._reset_values: dict[str, dict[Dot, int]] = {}
+        self._maybe_deleted: set[str] = set()  # see sweep_deleted()
+        self._changed: set[str] = set()  # see take_changed()
 
     def has_applied(self, dot: Dot) -> bool:
-        """Return whether this node has counted or received an increment."""
         replica, sequence = dot
         return self.vector.get(replica, 0) >= sequence
 
-    def list_names(self, prefix: str, start: str = "") -> Iterator[str]:
-        """Yield the names that begin with `prefix`, from `start` on, in alphabetical order.
+    def take_changed(self) -> set[str]:
+        """Return the counters changed since the last call, other than by increment()."""
+        changed, self._changed = self._changed, set()
+        return changed
 
-        These are the names that clients see, without the counters that a reset has erased.
-        """
-        names = self.counters.sorted_names()
-        first = bisect_left(names, max(prefix, start))
-        for index in range(first, len(names)):
-            name = names[index]
-            if not name.startswith(prefix):
-                return
-            if not self._is_erased(name):
-                yield name
+    # Local writes
 
-    def _is_erased(self, name: str) -> bool:
-        """Return whether a counter was reset to 0 and has not been incremented since."""
-        if self.counters.values.get(name) != 0:
-            return False  # it has a value, or it is a series
-        for history in self._histories.values():
-            erased_through, _ = history.baselines.get(name, NO_ENTRY)
-            if name in history.resets:
-                erased_through = max(erased_through, history.resets[name].sequence)
-            sequence, _ = history.entries.get(name, NO_ENTRY)
-            if sequence > erased_through:
-                return False
-        return True
-
-    def sizes(self) -> dict[str, int]:
-        """Return the numbers of all things that take memory."""
-        return {
-            "counters": len(self.counters.listed),
-            "windows": len(self.counters.expiries),
-            "idempotency_keys": self.keys.size,
-            "replicas": len(self._histories),
-            "cancellations": len(self.cancellations),
-        }
-
-    # Counting.
-
-    def count(self, replica: Replica, batch: Batch) -> int:
-        """Add increments to a history.  Returns the sequence of the last one.
-
-        The counters must exist.
-        """
-        entries = self._histories[replica].entries
+    def increment(self, replica: Replica, batch: Iterable[tuple[str, int]]) -> Dot:
+        """Append increments of existing counters to a replica, and return the last dot."""
+        entries = self._replicas[replica].entries
         values = self.counters.values
         sequence = self.vector.get(replica, 0)
         for name, amount in batch:
@@ -112,204 +111,245 @@ class State:
             entries[name] = (sequence, total + amount)
             values[name] += amount
         self.vector[replica] = sequence
-        return sequence
+        return replica, sequence
 
-    def reset(self, replica: Replica, name: str, new_value: int) -> int:
-        """Erase all known increments of a counter, then add its new value.
+    def reset(self, replica: Replica, name: str, value: int, stable: VersionVector) -> Dot:
+        """Erase a counter's known increments, add `value`, and return the reset's dot.
 
-        Returns the sequence of this increment.  The counter must exist.
+        `stable` is what every peer has applied. Baselines that stable resets have set are
+        not repeated, or the state would grow with the square of the number of replicas.
         """
-        baselines = {}
-        for other, history in self._histories.items():
-            baseline = history.baselines.get(name, NO_ENTRY)
-            if name in history.entries:
-                _, total = history.entries[name]
-                baseline = max(baseline, (self.vector[other], total))
-            if baseline != NO_ENTRY:
-                baselines[other] = baseline
-        sequence = self.count(replica, ((name, new_value),))
-        self._apply_reset(replica, name, Reset(sequence, baselines))
-        return sequence
+        if name not in self.counters.values:
+            if value == 0 and name not in self.counters.tombstones:
+                # There is nothing to erase, so issue an id without leaving a tombstone.
+                self.vector[replica] = self.vector.get(replica, 0) + 1
+                return replica, self.vector[replica]
+            self.counters.create(name)
+        replaced = self._replicas[replica].resets.get(name)
+        baselines = replaced.unpack().baselines if replaced else {}
+        for other, state in self._replicas.items():
+            sequence, total = state.entries.get(name, NO_ENTRY)
+            if sequence > state.erased_through(name):
+                # Not `sequence`: a cancellation refers to the end of the increment's batch.
+                baselines[other] = (self.vector[other], total)
+            elif name in state.baselines:
+                eraser, erased_at = state.erased_by[name]
+                if erased_at > stable.get(eraser, 0):
+                    baselines[other] = state.baselines[name]
+        _, sequence = self.increment(replica, [(name, value)])
+        self._apply_reset(replica, name, Reset(sequence, baselines, value))
+        return replica, sequence
 
-    def remember(self, use: IdempotencyRecord) -> None:
-        """Remember the use of a key, and cancel requests that are counted twice."""
-        self._histories[use.replica].uses.append(use)
-        for cancellation in self.keys.add(use):
-            self._merge_cancellation(cancellation)
+    def add_record(self, record: IdempotencyRecord) -> None:
+        """Store an idempotency record and cancel any duplicates that it reveals."""
+        for cancellation in self.records.add(record):
+            # Otherwise each node that joins would add one more, citing a later home record.
+            if not self.cancellations.implies(cancellation):
+                self.merge_cancellation(cancellation)
 
-    # Replication.
+    # Replication
 
-    def changes_since(self, contents: VersionVector) -> list[Change]:
-        """Return the changes that a node with these contents is missing."""
-        cancellations = self.cancellations.items()
-        missing = [change for name, change in cancellations if name not in contents]
-        held = {replica: contents.get(replica, 0) for replica in self.vector}
-        return [*missing, *self.deltas_after(held, MAX_SEQUENCE)]
-
-    def deltas_after(self, held: VersionVector, limit: int) -> list[Delta]:
-        """Return the changes after these sequences, up to about `limit` items."""
-        deltas = []
-        # All nodes use the same order, so all pages of one history arrive before those of the
-        # next one.
-        for replica, after in sorted(held.items()):
+    def snapshot(self, after: VersionVector) -> Snapshot:
+        """Freeze the changes of the given replicas after the given sequences."""
+        parts = {}
+        for replica, start in after.items():
             through = self.vector.get(replica, 0)
-            if limit > 0 and after < through:
-                delta = self._histories[replica].make_delta(replica, after, through, limit)
-                deltas.append(delta)
-                limit -= 1 + len(delta.item_sequences())
-        return deltas
+            if start < through:
+                state = self._replicas[replica]
+                parts[replica] = ReplicaSnapshot(
+                    replica,
+                    start,
+                    through,
+                    Tail(state.entries, start, through),
+                    self.records.after(replica, start),
+                    Tail(state.resets, start, through),
+                )
+        return Snapshot(parts)
 
-    def next_page(self, replica: Replica, end: int) -> int:
-        """Return the sequence after which another node should send its next page.
+    def without(self, replica: Replica) -> "State":
+        """Return a state that lacks one replica, to be used in place of this one."""
+        state = State()
+        state.cancellations = self.cancellations  # peers hold positions in this log
+        cancellations, _ = self.cancellations.after(0)
+        for cancellation in cancellations:
+            state._apply_cancellation(cancellation)
+        for page in self.snapshot({other: 0 for other in self.vector if other != replica}):
+            state.merge_delta(page)
+        return state
 
-        `end` is the last sequence that the other node holds.  It continues the pages that have
-        arrived if it holds at least as much as their sender.  Otherwise it begins again.
+    def merge_delta(self, page: Delta) -> bool:
+        """Collect a page, apply the delta if it is now complete, and return whether it was.
+
+        A page alone is not a prefix of its replica: an early increment travels on a later
+        page if its counter was incremented again.
         """
-        pages = self._incomplete.get(replica)
-        if pages is not None and pages.through <= end:
-            return pages.page_end
-        return self.vector.get(replica, 0)
-
-    def merge(self, change: Change) -> bool:
-        """Add a change from another node.  Returns whether this changed anything."""
-        if isinstance(change, Delta):
-            return self._merge_delta(change)
-        return self._merge_cancellation(change)
-
-    def _merge_delta(self, page: Delta) -> bool:
-        """Store a page of a delta.  After the last page, apply the whole delta.
-
-        Applying single pages would leave gaps: a counter that changes while the pages are on
-        their way moves to a later page.
-        """
-        held = self.vector.get(page.replica, 0)
-        if page.through <= held:
+        applied = self.vector.get(page.replica, 0)
+        if page.through <= applied:
+            return False  # a duplicate
+        partial = self.partial_deltas.get(page.replica)
+        if page.after <= applied:
+            partial = self.partial_deltas[page.replica] = PartialDelta()
+        elif partial is None or partial.page_end != page.after:
+            return False  # it would leave a gap
+        if partial.through > page.through:
+            # The earlier pages came from a node that is further ahead. They omit counters
+            # that changed there later, and this sender cannot supply them.
+            del self.partial_deltas[page.replica]
             return False
-        whole = self._incomplete.get(page.replica)
-        if page.after <= held:  # the first page
-            whole = page._replace(page_end=page.after, entries={}, uses=[], resets={})
-        elif whole is None or whole.page_end != page.after:
-            return False  # the changes before this page are missing
-        if whole.through > page.through:
-            # The earlier pages came from a node with a longer history.  Counters that changed
-            # there may be missing from them, and this sender does not have the changes.
-            del self._incomplete[page.replica]
+        partial.extend(page)
+        if partial.page_end < partial.through:
             return False
-        append_items(whole.entries, page.entries)
-        append_items(whole.resets, page.resets)
-        whole.uses.extend(page.uses)
-        whole = whole._replace(page_end=page.page_end, through=page.through)
-        self._incomplete[page.replica] = whole
-        if whole.page_end < whole.through:
-            return False
-        self._apply_delta(whole, held)
+        self._apply_delta(page.replica, self.partial_deltas.pop(page.replica), applied)
         return True
 
-    def _apply_delta(self, delta: Delta, held: int) -> None:
-        """Add a complete delta to its history, except for the sequences up to `held`."""
-        replica = delta.replica
-        history = self._histories[replica]
+    def _apply_delta(self, replica: Replica, delta: PartialDelta, applied: int) -> None:
+        state = self._replicas[replica]
         for name, entry in delta.entries.items():
-            if entry[0] > held and self.counters.create(name):
-                baseline = history.baselines.get(name, NO_ENTRY)
-                old = count_since(baseline, history.entries.pop(name, NO_ENTRY))
-                self.counters.values[name] += count_since(baseline, entry) - old
-                history.entries[sys.intern(name)] = entry  # all histories share one string
+            if entry[0] > applied:
+                previous = state.entries.pop(name, NO_ENTRY)
+                state.entries[name] = entry
+                baseline = state.baselines.get(name, NO_ENTRY)
+                self._adjust(
+                    name, _total_since(baseline, entry) - _total_since(baseline, previous)
+                )
         self.vector[replica] = delta.through
-        self._incomplete.pop(replica, None)
         for name, reset in delta.resets.items():
-            if reset.sequence > held and self.counters.create(name):
+            if reset.sequence > applied:
                 self._apply_reset(replica, name, reset)
-        for use in delta.uses:
-            if use.sequence > held:
-                self.remember(use)
-        for cancellation in self._waiting.pop(replica, ()):
+        while delta.records:  # consumed as we go, so that they are never in memory twice
+            record = unpack_record(delta.records.popleft())
+            if record.sequence > applied:
+                self.add_record(record)
+        for cancellation in self._pending.pop(replica, ()):
             self._apply_cancellation(cancellation)
 
-    # Cancellations and resets.
+    def _adjust(self, name: str, amount: int) -> None:
+        values = self.counters.values
+        if name not in values:
+            self.counters.create(name)
+        values[name] += amount
+        self._changed.add(name)
+        if values[name] == 0 and "@" not in name:
+            self._maybe_deleted.add(name)
 
-    def _merge_cancellation(self, cancellation: Cancellation) -> bool:
-        name = cancellation.name
-        if name in self.cancellations:
-            return False
-        self.cancellations[name] = cancellation
-        self._apply_cancellation(cancellation)
-        return True
+    # Cancellations
+
+    def merge_cancellation(self, cancellation: Cancellation) -> bool:
+        """Add a cancellation and return whether it was new."""
+        is_new = self.cancellations.add(cancellation)
+        if is_new:
+            self._apply_cancellation(cancellation)
+        return is_new
 
     def _apply_cancellation(self, cancellation: Cancellation) -> None:
-        """Subtract a cancelled batch, or wait until both dots are held."""
+        """Subtract the duplicate batch, or defer that until both dots have been applied."""
         for dot in (cancellation.cancelled, cancellation.kept):
             if not self.has_applied(dot):
-                replica, _ = dot
-                self._waiting[replica].append(cancellation)
+                self._pending[dot[0]].append(cancellation)
                 return
         replica, sequence = cancellation.cancelled
-        history = self._histories[replica]
-        if sequence in history.cancelled:
-            return  # three nodes have counted the request, and there are two cancellations
-        history.cancelled[sequence] = cancellation.batch
-        for name, amount in cancellation.batch:
-            erased_through, _ = history.baselines.get(name, NO_ENTRY)
-            if self.counters.create(name) and sequence > erased_through:
-                self.counters.values[name] -= amount
+        state = self._replicas[replica]
+        amounts: defaultdict[str, int] = defaultdict(int)
+        for name, amount in cancellation.batch:  # "v@60m" and "v@1h" are the same counter
+            amounts[name] += amount
+        for name, amount in amounts.items():
+            has_expired = "@" in name and name not in state.entries
+            if amount == 0 or has_expired or sequence <= state.erased_through(name):
+                continue
+            cancelled = state.cancelled.setdefault(name, {})
+            if sequence not in cancelled:  # a request counted three times is cancelled twice
+                cancelled[sequence] = amount
+                self._adjust(name, -amount)
+                self._choose_reset_value(name, {})
+
+    # Resets
 
     def _apply_reset(self, replica: Replica, name: str, reset: Reset) -> None:
-        """Erase the increments of a counter up to the baselines of a reset."""
-        append_items(self._histories[replica].resets, {name: reset})
-        for other, new in reset.baselines.items():
-            history = self._histories[other]
-            old = history.baselines.get(name, NO_ENTRY)
-            if new <= old:
+        dot = (replica, reset.sequence)
+        _append(self._replicas[replica].resets, {name: PackedReset.pack(reset)})
+        for other, baseline in reset.baselines.items():
+            state = self._replicas[other]
+            previous = state.baselines.get(name, NO_ENTRY)
+            if baseline <= previous:
                 continue
-            history.baselines[name] = new
-            entry = history.entries.get(name, NO_ENTRY)
-            erased = count_since(old, entry) - count_since(new, entry)
-            for sequence, batch in history.cancelled.items():
-                if old[0] < sequence <= new[0]:  # it has been subtracted before
-                    erased -= sum(amount for counter, amount in batch if counter == name)
-            self.counters.values[name] -= erased
+            state.baselines[name] = baseline
+            state.erased_by[name] = dot
+            entry = state.entries.get(name, NO_ENTRY)
+            erased = _total_since(previous, entry) - _total_since(baseline, entry)
+            cancelled = state.cancelled.get(name, {})
+            for sequence in list(cancelled):
+                if sequence <= baseline[0]:
+                    erased -= cancelled.pop(sequence)  # already subtracted
+            self._adjust(name, -erased)
+        self._choose_reset_value(name, {dot: reset.value} if reset.value else {})
 
-    # Expiry.
+    def _choose_reset_value(self, name: str, new: dict[Dot, int]) -> None:
+        """Of concurrent resets to a value, let only the one with the greatest dot count."""
+        before = self._reset_values.pop(name, {})
+        after = {}
+        for (replica, sequence), value in (before | new).items():
+            state = self._replicas[replica]
+            is_cancelled = sequence in state.cancelled.get(name, ())
+            if sequence > state.erased_through(name) and not is_cancelled:
+                after[replica, sequence] = value
+        if after:
+            self._reset_values[name] = after
+        self._adjust(name, _overridden(before) - _overridden(after))
 
-    def remove_window(self, until: float) -> bool:
-        """Remove one window that expires by a given time.  Returns False if there is none."""
-        name = self.counters.remove_expired(until)
-        if name is None:
-            return False
-        for history in self._histories.values():
-            history.entries.pop(name, None)
-            history.resets.pop(name, None)
-            history.baselines.pop(name, None)
-        return True
+    def sweep_deleted(self) -> None:
+        """Turn counters that were reset to 0, and not incremented since, into tombstones.
 
-    def forget_keys(self, before: float, confirmed: VersionVector) -> bool:
-        """Forget some uses of keys, of one history, that expired before a given time.
-
-        Uses are only forgotten if the vector `confirmed` contains their dots.  Returns whether
-        any were forgotten, so there may be more.
+        Call this before listing or counting names. It has to consult every replica, so doing
+        it on each merge would make loading a file quadratic.
         """
-        for replica, history in self._histories.items():
-            through = confirmed.get(replica, 0)
-            count = 0
-            for oldest in history.uses:
-                is_needed = oldest.expires_at >= before or oldest.sequence > through
-                if is_needed or count == MAX_FORGOTTEN:
-                    break
-                self.keys.remove(oldest)
-                count += 1
-            if count > 0:
-                del history.uses[:count]
-                return True
-        return False
+        candidates, self._maybe_deleted = self._maybe_deleted, set()
+        for name in candidates:
+            in_use = any(state.has_increments(name) for state in self._replicas.values())
+            if self.counters.values[name] == 0 and not in_use:
+                self.counters.delete(name)
 
-    def oldest_use_at(self) -> float:
-        """Return when the oldest remembered use of a key was accepted, or infinity."""
-        oldest = [history.uses[0] for history in self._histories.values() if history.uses]
-        return min((use.accepted_at for use in oldest), default=math.inf)
+    # Expiry
+
+    def expire_windows(self, horizon: float, limit: int) -> list[Removal]:
+        """Remove up to `limit` expired windows or, once those are gone, cancellations."""
+        windows = set(self.counters.expire_windows(horizon, limit))
+        if not windows:
+            expired = self.cancellations.expire(horizon, limit)
+            return [Removal(None, Kind.CANCELLATION, each.name) for each in expired]
+        removals = []
+        for replica, state in self._replicas.items():
+            for name in state.entries.keys() & windows:
+                del state.entries[name]
+                state.cancelled.pop(name, None)
+                removals.append(Removal(replica, Kind.ENTRY, name))
+            for name in state.resets.keys() & windows:
+                del state.resets[name]
+                self._reset_values.pop(name, None)
+                removals.append(Removal(replica, Kind.RESET, name))
+            for name in state.baselines.keys() & windows:
+                del state.baselines[name], state.erased_by[name]
+        return removals
+
+    def expire_records(
+        self, horizon: float, acked: VersionVector, limit: int
+    ) -> list[Removal]:
+        """Remove up to `limit` records in `acked` that expired before `horizon`."""
+        expired = self.records.expire(horizon, acked, limit)
+        return [Removal(record.replica, Kind.RECORD, record.name) for record in expired]
 
 
-def count_since(baseline: Entry, entry: Entry) -> int:
-    """Return the sum of the increments between a baseline and an entry of the same history."""
-    if entry[0] <= baseline[0]:
-        return 0
-    return entry[1] - baseline[1]
+def _total_since(baseline: Entry, entry: Entry) -> int:
+    """Return the sum of a replica's increments after `baseline`, up to `entry`."""
+    return entry[1] - baseline[1] if entry[0] > baseline[0] else 0
+
+
+def _overridden(reset_values: dict[Dot, int]) -> int:
+    """Return the sum of all the values except the winner's."""
+    return sum(reset_values[dot] for dot in sorted(reset_values)[:-1])
+
+
+def _append(items: dict[str, T], newer: Mapping[str, T]) -> None:
+    """Like dict.update(), but replaced items move to the end."""
+    for name in items.keys() & newer.keys():
+        del items[name]
+    items.update(newer)

@@ -1,185 +1,198 @@
-"""The thread that saves the changes of a counter to its data file.
+"""The thread that saves a running node's changes to its data file.
 
-There is no queue.  The thread compares the vectors of the counter and of the file, and saves
-the difference.  So if the disk is slow, the transactions get larger, but clients that count do
-not wait.  A thousand clients that wait for the disk all wait for the same transaction.
+There is no queue: each transaction saves the difference between the store and the file. A slow
+disk makes transactions larger without delaying increments, and all requests that are waiting
+for durability share one commit.
 """
 
-import json
+import contextlib
 import logging
 import sqlite3
+import sys
 import threading
 import time
 from typing import Any, NamedTuple
 
-from counter.crdt.changes import VersionVector
-from counter.crdt.identifiers import Dot
-from counter.crdt.store import CounterStore
+from counter.crdt.changes import Cancellation, VersionVector
+from counter.crdt.identifiers import Dot, Replica
+from counter.crdt.store import CounterStore, Garbage
 from counter.runtime.config import Config
 from counter.runtime.waiters import Waiters
-from counter.storage.datafile import DataFile, DataFileError, lock_file
+from counter.storage.datafile import DataFile, DataFileError, lock_data_file
 
-log = logging.getLogger("counter.store")
+log = logging.getLogger("counter.storage")
 
-PAUSE_S = 0.05  # between two transactions, unless a client waits for the disk
-RETRY_S = 5.0  # at least, after a transaction has failed
-FORGET_INTERVAL_S = 30.0
+COMMIT_INTERVAL_S = 0.05  # unless a request is waiting for durability
+IDLE_INTERVAL_S = 30.0  # an idle node still deletes expired rows and checks its file
+RETRY_S = 5.0  # the minimum delay after a failure
 
 
 class Status(NamedTuple):
-    """The state of the data file, for operators."""
+    """The health of the data file."""
 
-    ok: bool  # the latest transaction has succeeded
-    lag_increments: int  # increments that are in memory, but not in the file
-    lag_s: float  # for how long there have been any
-    error: str | None  # of the latest transaction
+    ok: bool  # the last transaction succeeded
+    lag_increments: int  # in memory but not in the file
+    lag_s: float  # since the file was last up to date
+    error: str | None  # why the last transaction failed
 
 
 class DataWriter:
-    """Load a counter from its data file, and save its changes there.
+    """Loads a store from its data file, then keeps the file up to date.
 
-    Raises DataFileError, OSError or sqlite3.Error if the file cannot be used at the start.
-    If it fails later, the node continues without it, and the store tries again.
+    If the file fails later, the node carries on in memory while the writer retries.
+
+    Attributes:
+        metadata: What the previous process passed to set_metadata().
+        is_copy: Whether the file was copied, so that the previous process may still run.
+
+    Raises:
+        DataFileError, OSError, sqlite3.Error: The file cannot be loaded.
     """
 
-    def __init__(self, config: Config, counter: CounterStore, waiters: Waiters) -> None:
+    def __init__(self, config: Config, store: CounterStore, waiters: Waiters) -> None:
         self._config = config
-        self._counter = counter
+        self._store = store
         self._waiters = waiters
-        self._thread = threading.Thread(target=self._run, name="store", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="data-writer", daemon=True)
         self._is_stopping = False
-        self._has_changed = threading.Event()  # the counter has changes that are not saved
-        self._is_urgent = threading.Event()  # a client waits for the disk, or the node stops
+        self._dirty = threading.Event()  # there is something to save
+        self._urgent = threading.Event()  # and somebody is waiting for it
+        self._metadata: dict[str, Any] | None = None
 
-        self._open()
-        self.metadata, self.is_copy = self.file.read_metadata()
-        self._new_metadata = ""
-        # Only the thread writes these attributes.  Others may read them without a lock, as
-        # vectors are replaced and never changed.
-        self._saved: VersionVector = self.file.vector
-        self._error: str | None = None  # of the latest transaction
+        # After start(), only the thread assigns the rest. Other threads read without a lock,
+        # because the values that they read are replaced rather than mutated.
+        self._saved: VersionVector = {}
+        self._saved_metadata: dict[str, Any] | None = None
+        self._abandoned: set[Replica] = set()  # yet to be deleted from the file
+        self._error: str | None = None
         self._lag_since = time.monotonic()
-
-    def _open(self) -> None:
-        """Open the file, and merge its changes into the counter.
-
-        This also finds damage, so it happens again whenever the file has failed.
-        """
-        config = self._config
-        self._locked_file = lock_file(config.data)  # the former one may have been moved
-        # After start(), only the thread may use this file.
-        self.file = DataFile(config.data, config.cluster, config.fsync == "always")
-        for change in self.file.changes():
-            self._counter.merge(change)
-
-    def set_metadata(self, metadata: dict[str, Any]) -> None:
-        """Save metadata with the next transaction."""
-        self._new_metadata = json.dumps(metadata)
-        self._has_changed.set()
+        self._resources = contextlib.ExitStack()
+        try:
+            # The store is empty, so its log will start with the file's cancellations.
+            self._saved_cancellations = self._open()
+            self.metadata = self._file.read_metadata()
+            self.is_copy = self._file.is_copy()
+            self._saved = self._file.vector
+        except BaseException:
+            self._resources.close()
+            raise
 
     def start(self) -> None:
         self._thread.start()
 
     def stop(self, timeout_s: float) -> bool:
-        """Save the last changes.  Returns whether the file has all of them."""
+        """Save the remaining changes and close the file. Return whether it is up to date."""
         self._is_stopping = True
-        self._has_changed.set()
-        self._is_urgent.set()
+        self._dirty.set()
+        self._urgent.set()
         self._thread.join(timeout_s)
-        self._locked_file.close()
         return self._count_unsaved() == 0
 
-    def wait_until_saved(self, dot: Dot, timeout_s: float) -> bool:
-        """Wait until an increment is on the disk, and return whether it is.
+    def set_metadata(self, metadata: dict[str, Any]) -> None:
+        """Have the next transaction save a JSON object, which the caller must not mutate."""
+        if metadata != self._metadata:
+            self._metadata = metadata
+            self._dirty.set()
 
-        While the file is failing, this method returns False at once.
+    def wait_until_saved(self, dot: Dot, timeout_s: float) -> bool:
+        """Wait for an increment to reach the disk, and return whether it has.
+
+        Returns False immediately while the file is failing.
         """
         replica, sequence = dot
 
-        def is_done() -> bool:
-            return self._error is not None or self._saved.get(replica, 0) >= sequence
+        def is_saved() -> bool:
+            return self._saved.get(replica, 0) >= sequence
 
-        if not is_done():
-            self._is_urgent.set()
-            self._waiters.wait(is_done, timeout_s)
-        return self._saved.get(replica, 0) >= sequence
+        if self._error is None and not is_saved():
+            self._urgent.set()
+            self._waiters.wait(lambda: self._error is not None or is_saved(), timeout_s)
+        return is_saved()
 
     def status(self) -> Status:
+        """Report whether the file works and how far it lags behind memory."""
         lag = self._count_unsaved()
-        lag_s = 0.0
-        if lag > 0:
-            lag_s = time.monotonic() - self._lag_since
-        return Status(self._error is None, lag, lag_s, error=self._error)
+        lag_s = time.monotonic() - self._lag_since if lag else 0.0
+        return Status(self._error is None, lag, lag_s, self._error)
 
     def _count_unsaved(self) -> int:
-        """Return how many increments are in memory, but not in the file.
-
-        The file may have more than the memory, after renew_if_cloned().
-        """
-        saved = self._saved
-        lag = 0
-        for name, through in self._counter.contents().items():
-            lag += max(0, through - saved.get(name, 0))
-        return lag
-
-    # The thread.
+        saved, vector = self._saved, self._store.vector()
+        increments = sum(
+            max(0, end - saved.get(replica, 0)) for replica, end in vector.items()
+        )
+        log_end, _ = self._store.cancellation_log()
+        return increments + max(0, log_end - self._saved_cancellations)
 
     def _run(self) -> None:
-        forget_at = time.monotonic() + FORGET_INTERVAL_S
         while True:
-            began = time.monotonic()
-            pause_s = PAUSE_S
+            self._urgent.clear()
+            self._dirty.clear()
+            is_last = self._is_stopping
+            self._store.subscribe(self._dirty.set)  # before saving, so that nothing is missed
+            started_at = time.monotonic()
             try:
+                if self._error is not None:
+                    self._open()
                 self._save()
-                if time.monotonic() >= forget_at:
-                    self.file.forget(*self._counter.forgotten())
-                    forget_at = time.monotonic() + FORGET_INTERVAL_S
             except (sqlite3.Error, OSError, DataFileError) as error:
                 self._fail(str(error))
-                # Each attempt reads the whole file again, which may take long.
-                pause_s = RETRY_S + 10 * (time.monotonic() - began)
-            if self._is_stopping and (self._error or self._count_unsaved() == 0):
+            if is_last and (self._error is not None or self._count_unsaved() == 0):
                 break
-            self._is_urgent.wait(pause_s)
-            self._is_urgent.clear()
-            self._wait_for_changes()
-        self.file.close()
+            if self._error is not None:
+                # Every attempt rereads the file, so back off further if it is large.
+                self._urgent.wait(RETRY_S + 10 * (time.monotonic() - started_at))
+                continue
+            self._urgent.wait(COMMIT_INTERVAL_S)
+            if not self._dirty.is_set():
+                self._dirty.wait(IDLE_INTERVAL_S)
+                self._lag_since = time.monotonic()
+        self._resources.close()
 
-    def _wait_for_changes(self) -> None:
-        self._has_changed.clear()
-        self._counter.subscribe(self._has_changed.set)
-        if self._error is not None or self._is_stopping:
-            return
-        if self._count_unsaved() == 0:
-            self._has_changed.wait(FORGET_INTERVAL_S)
-            self._lag_since = time.monotonic()
+    def _open(self) -> int:
+        """Lock, verify and merge the file. Return how many cancellations it contains."""
+        # Drain the garbage even if the file stays unusable. Expired rows that remain in the
+        # file are harmless, and are deleted after the next restart.
+        garbage, _, _ = self._store.checkpoint(self._store.vector(), sys.maxsize)
+        self._abandoned |= garbage.replicas
+        config = self._config
+        self._resources.enter_context(lock_data_file(config.data))
+        self._file = DataFile(config.data, config.cluster, config.fsync == "always")
+        self._resources.callback(self._file.close)
+        self._file.save([], Garbage(replicas=self._abandoned))  # or merging would revive them
+        cancellations = 0
+        for change in self._file.changes():
+            self._store.merge(change)
+            cancellations += isinstance(change, Cancellation)
+        return cancellations
 
     def _save(self) -> None:
-        """Save all changes that the file does not have.  Opens it again after an error.
-
-        If there are none, this still finds out whether the file can be written to.
-        """
-        began = time.monotonic()
+        started_at = time.monotonic()
+        garbage, changes, position = self._store.checkpoint(
+            self._file.vector, self._saved_cancellations
+        )
+        self._abandoned |= garbage.replicas
+        metadata = self._metadata
+        self._file.save(
+            changes, garbage, None if metadata is self._saved_metadata else metadata
+        )
+        self._file.check_still_linked()
         if self._error is not None:
-            self._open()
-        changes = self._counter.changes_since(self.file.vector)
-        if self._new_metadata:
-            self.file.replace_node(self._new_metadata)
-        self.file.save(changes)
-        self.file.check_place()
-        if self._error is not None:
-            log.info("data file works again: file=%s", self._config.data)
-        self._saved = self.file.vector
+            log.info("data file recovered: file=%s", self._config.data)
+        self._abandoned.clear()
+        self._saved = self._file.vector
+        self._saved_cancellations = position
+        self._saved_metadata = metadata
         self._error = None
-        self._lag_since = began
+        self._lag_since = started_at
         self._waiters.notify()
 
     def _fail(self, error: str) -> None:
-        """Close the file.  Only the first of several errors in a row is logged."""
-        self.file.close()
-        self._locked_file.close()
+        """Close the file and assume nothing about its contents, since it may be replaced."""
+        self._resources.close()
         if self._error is None:
             log.error("data file failing: file=%s error=%s", self._config.data, error)
         self._saved = {}
+        self._saved_cancellations = 0
+        self._saved_metadata = None
         self._error = error
         self._waiters.notify()

@@ -180,3 +180,26 @@ def test_an_increment_can_be_looked_up_by_its_id(node):
     next_id = id[:-1] + "2"
     assert node.get(f"/increments/{next_id}").status_code == 404
     assert node.get("/increments/4711").status_code == 400
+
+
+def test_session_replays_its_latest_request_and_rejects_invalid_ones(node):
+    home = node.post("/increment", headers={"Idempotency-Key": "session:42"}).json()["id"][:18]
+
+    def send(suffix):
+        key = f"session:{'a' * 32}/{home}/{suffix}"
+        return node.post("/increment", headers={"Idempotency-Key": key})
+
+    assert [send(number).json()["count"] for number in (1, 2, 2)] == [2, 3, 3]
+    assert send(f"2/{int(time.time())}").headers["Idempotent-Replayed"] == "true"
+    assert get_problem(send(1)) == (409, "session-stale")
+    assert get_problem(send("3/1000")) == (400, "key-too-old")
+    assert {send(suffix).status_code for suffix in ("", "0", "x", "9" * 19)} == {400}
+    assert node.count("default") == 3
+
+
+def test_window_and_tombstone_limits_have_their_own_errors(start_node):
+    node = start_node(max_windows=1, max_tombstones=1)
+    node.post("/increments", json={"a": 1, "b": 1, "a@1h": 1})
+    assert get_problem(node.post("/increment/b@1h")) == (507, "windows-full")
+    assert node.post("/reset/a").status_code == 200
+    assert get_problem(node.post("/reset/b")) == (507, "tombstones-full")

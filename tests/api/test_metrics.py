@@ -50,7 +50,7 @@ def test_a_node_does_not_report_the_increments_of_its_predecessor(
     successor = start_node(peers=(node.address,))
     wait_until(lambda: successor.get("/readyz").ok)
     successor.post("/increment")
-    assert successor.node.counter.contents()[successor.node.counter.replica] == 6
+    assert successor.node.counter.vector()[successor.node.counter.replica] == 6
     assert read_metrics(successor.get("/metrics").text)["counter_increments_total",] == 1
 
 

@@ -70,10 +70,11 @@ def test_metrics_need_a_token_only_for_the_names_of_counters(node):
     assert "visits" in node.get("/metrics", headers=show("reader")).text
 
 
-def test_two_clients_can_use_the_same_idempotency_key(node):
+@pytest.mark.parametrize("key", ["order-4711", f"session:{'a' * 32}/11111111-0000-8000/1"])
+def test_two_clients_can_use_the_same_idempotency_key(node, key):
     """Neither can see or spoil the request of the other."""
     for token in ("writer", "shop", "shop"):
-        headers = {"Idempotency-Key": "order-4711", **show(token)}
+        headers = {"Idempotency-Key": key, **show(token)}
         response = node.post("/increment/shop.orders", headers=headers)
     assert response.headers["Idempotent-Replayed"] == "true"
     assert response.json()["count"] == 2

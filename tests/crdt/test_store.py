@@ -1,286 +1,299 @@
-"""What clients and other nodes see of a counter."""
+"""CounterStore as clients and peers see it."""
 
+import random
 import threading
 from unittest.mock import Mock
 
 import pytest
 
-from counter.crdt.bounds import Bounds
 from counter.crdt.changes import Delta
-from counter.crdt.errors import KeyReused, Stopped, TooManyKeys
-from counter.crdt.identifiers import MAX_SEQUENCE, format_increment_id
-from counter.crdt.store import MARGIN_S, CounterStore
-from counter.crdt.windows import parse_series
+from counter.crdt.errors import Stopped, TooManyCounters, TooManyTombstones, TooManyWindows
+from counter.crdt.identifiers import MAX_SEQUENCE
+from counter.crdt.store import CounterStore
 from tests.helpers import ALL, NOW, list_values, send_changes
 
 HOUR = 3600.0
-REPLICA = "33333333-0000-8000"
+FIRST_REPLICA = "11111111-0000-8000"
+SECOND_REPLICA = "22222222-0000-8000"
 
 
-def create_pair():
-    """Return two counters.  The replica of the first one is smaller."""
-    first = CounterStore(new_replica=lambda: "11111111-0000-8000")
-    second = CounterStore(new_replica=lambda: "22222222-0000-8000")
+def create_pair(**limits):
+    """Return two stores, of which the first has the smaller replica id."""
+    first = CounterStore(new_replica=lambda: FIRST_REPLICA, **limits)
+    second = CounterStore(new_replica=lambda: SECOND_REPLICA, **limits)
     return first, second
 
 
-def test_repetition_is_answered_although_it_would_be_beyond_the_bounds():
-    counter = CounterStore()
-    for _ in range(2):
-        counted = counter.increment_many({"a": 10}, NOW, "key", Bounds(most=10))
-        assert counted.values == {"a": 10}
+def sync(one, other):
+    send_changes(one, other)
+    send_changes(other, one)
 
 
-def test_smaller_dot_is_kept():
-    """Two nodes count a request twice while they cannot reach each other, but not later."""
-    counter, peer = create_pair()
-    smaller = counter.increment_many({"a": 1, "b": 2}, NOW, "key").dot
-    larger = peer.increment_many({"a": 1, "b": 2}, NOW, "key").dot
-    send_changes(peer, counter)
-    (cancellation,) = counter.cancellations()
-    assert cancellation == f"{format_increment_id(larger)}/{format_increment_id(smaller)}"
-    assert counter.deltas_after({cancellation: 0}, ALL) == []  # a peer may ask for it
-    assert cancellation not in counter.vector()
-
-    third = CounterStore()
-    send_changes(counter, third, limit=1)
-    send_changes(counter, peer)
-    for node in (counter, peer, third):
-        assert list_values(node) == {"a": 1, "b": 2}
-        assert node.increment_many({"a": 1, "b": 2}, NOW, "key").dot == smaller
+# Windows and limits
 
 
-def test_a_key_has_the_window_of_the_node_that_counted_it():
-    """So nodes with different windows agree, and a longer one changes no earlier counts."""
-    counter = CounterStore(key_window_s=10)
-    peer = CounterStore(key_window_s=HOUR)
-    for now in (NOW, NOW + 20):
-        counter.increment_many({"a": 1}, now, "key")
-        send_changes(counter, peer)
-    assert counter.value("a", NOW) == peer.value("a", NOW) == 2
-    assert peer.increment_many({"a": 1}, NOW + 30, "key").is_replay
-    assert not peer.increment_many({"a": 1}, NOW + 31, "key").is_replay
-
-
-def test_a_batch_may_name_a_counter_twice():
-    """Two names may mean the same windows, such as v@60m and v@1h."""
-    counter = CounterStore()
-    counter.increment_many({"v@60m": 1, "v@1h": 2}, NOW, "key")
-    assert counter.increment_many({"v@1h": 2, "v@60m": 1}, NOW, "key").is_replay
-    with pytest.raises(KeyReused):
-        counter.increment_many({"v@60m": 2, "v@1h": 2}, NOW, "key")
-
-
-def test_number_of_keys_is_limited():
-    """At the limit, a key is forgotten after one window.  Until then, new keys are refused.
-
-    A batch needs as many keys as it has counters, because it takes more memory.
-    """
-    counter = CounterStore(max_keys=3)
-    counter.increment_many({"a": 1, "b": 1}, NOW, "first")
-    with pytest.raises(TooManyKeys):
-        counter.increment_many({"a": 1, "b": 1}, NOW + HOUR, "second")
-    counter.increment_many({"a": 1}, NOW + HOUR, "third")
-    assert counter.sizes()["idempotency_keys"] == 3
-    counter.increment_many({"a": 1, "b": 1}, NOW + HOUR + 1, "second")
-    assert counter.value("a", NOW) == 3
-
-
-def test_key_is_forgotten_after_two_windows_if_all_peers_hold_it():
-    counter = CounterStore()
-    replica, sequence = counter.increment_many({"a": 1}, NOW, "key").dot
-    confirmed = {replica: sequence}
-    counter.expire(NOW + 2 * HOUR + 1, {})
-    counter.expire(NOW + 2 * HOUR - 1, confirmed)
-    assert counter.increment_many({"a": 1}, NOW, "key").is_replay
-    counter.expire(NOW + 2 * HOUR + 1, confirmed)
-    assert not counter.increment_many({"a": 1}, NOW, "key").is_replay
-
-
-def test_windows_are_removed_a_margin_after_their_end():
-    counter = CounterStore()
+def test_window_is_removed_a_minute_after_it_expires():
+    store = CounterStore()
     start = 1000 * HOUR
-    expiry = start + 3 * HOUR
-    counter.increment("w@1h:2", 1, start)
-    counter.expire(expiry + 59, {})
-    assert counter.value("w@1h:2", start) == 1
-    counter.expire(expiry + 60, {})
-    assert counter.value("w@1h:2", start) == 0
-    assert counter.list_by_name("", "", 10, start) == ({}, None)
+    store.increment("w@1h:2", 1, start)
+    store.expire(start + 3 * HOUR + 59, {})
+    assert store.value("w@1h:2", start) == 1
+    store.expire(start + 3 * HOUR + 60, {})
+    assert store.value("w@1h:2", start) == 0
+    assert store.list_by_name("", "", 10, start) == ({}, None)
 
 
-@pytest.mark.parametrize("text", ["w", "w@", "w@0h", "w@1h:1001", "w@367d", "@1h"])
-def test_wrong_series_is_refused(text):
+def test_wrong_horizon_has_no_lasting_effect():
+    store, peer = create_pair()
+    store.expire(NOW + 1000 * HOUR, {})
+    for node in (store, peer):
+        node.increment("w@1h", 1, NOW)
+    sync(store, peer)
+    store.expire(NOW, {})
+    assert store.value("w@1h", NOW) == 2
+
+
+@pytest.mark.parametrize("name", ["w@", "w@0h", "w@1h:1001", "w@367d", "@1h"])
+def test_invalid_series_is_rejected(name):
     with pytest.raises(ValueError, match="window"):
-        parse_series(text)
+        CounterStore().increment(name, 1, NOW)
 
 
-def test_reset_erases_only_held_increments():
-    """An increment that has not reached the resetting node survives."""
-    counter, peer = create_pair()
-    counter.increment("a", 5, NOW)
-    send_changes(counter, peer)
-    counter.increment("a", 2, NOW)
+def test_series_frees_its_place_when_its_window_ends():
+    store = CounterStore(max_counters=1)
+    store.increment("old@10s", 1, NOW)
+    with pytest.raises(TooManyCounters):
+        store.increment("new@10s", 1, NOW + 9)
+    store.increment("new@10s", 1, NOW + 11)
+    assert store.windows("old@10s", 2, NOW + 11) == [(NOW, 1), (NOW + 10, 0)]
+
+
+def test_windows_have_their_own_limit():
+    store = CounterStore(max_windows=1)
+    store.increment("w@1s", 1, NOW)
+    with pytest.raises(TooManyWindows):
+        store.increment_many({"a": 1, "w@1s": 1}, NOW + 1)
+    assert list_values(store) == {"w@1s": 1}
+
+
+def test_deleting_trades_a_counter_for_a_tombstone():
+    store, peer = create_pair(max_counters=1, max_tombstones=1)
+    store.increment("a", 1, NOW)
+    for name in ("unknown", "a", "a", "unknown"):
+        store.reset(name, 0, NOW)
+    send_changes(store, peer)
+    for node in (store, peer):
+        node.increment("b", 1, NOW)
+        with pytest.raises(TooManyTombstones):
+            node.reset("b", 0, NOW)
+        assert (node.sizes()["counters"], node.sizes()["tombstones"]) == (1, 1)
+
+
+def test_listing_stays_sorted_as_counters_come_and_go():
+    store = CounterStore()
+    values = {f"c{number:04}": number for number in random.Random(1).sample(range(5000), 5000)}
+    store.increment_many(values, NOW)
+    for number in range(1000, 3000):
+        store.reset(f"c{number}", 0, NOW)
+        del values[f"c{number}"]
+    assert list(list_values(store)) == sorted(values)
+    assert store.list_by_name("c", "c0999", 1, NOW) == ({"c0999": 999}, "c3000")
+    assert list(store.list_largest("c", 2, NOW)) == ["c4999", "c4998"]
+
+
+# Resets
+
+
+def test_reset_erases_only_the_increments_it_has_seen():
+    store, peer = create_pair()
+    store.increment("a", 5, NOW)
+    send_changes(store, peer)
+    store.increment("a", 2, NOW)
     assert peer.reset("a", 0, NOW).values == {"a": 0}
-    send_changes(peer, counter)
-    assert counter.value("a", NOW) == 2
+    send_changes(peer, store)
+    assert store.value("a", NOW) == 2
 
 
-def test_long_delta_is_sent_in_pages():
-    """A page has no effect before the last one, and counters may change in the meantime."""
-    counter, peer = create_pair()
+@pytest.mark.parametrize("key", [None, "key"])
+@pytest.mark.parametrize(("first", "second", "winner"), [(9, 9, 9), (7, 5, 5), (7, 0, 7)])
+def test_only_one_value_of_concurrent_resets_counts(first, second, winner, key):
+    store, peer = create_pair()
+    store.reset("a", first, NOW, key)
+    store.increment("a", 100, NOW)
+    peer.reset("a", second, NOW, key)
+    sync(store, peer)
+    assert store.values() == peer.values() == {"a": winner + 100}
+    assert store.reset("a", 3, NOW).values == {"a": 3}
+
+
+def test_resets_do_not_grow_with_the_number_of_restarts():
+    store = CounterStore()
+    for _ in range(20):
+        previous, store = store, CounterStore()
+        send_changes(previous, store)
+        store.expire(NOW, acked=store.vector())
+        assert store.increment("quota", 1, NOW).values == {"quota": 1}
+        store.reset("quota", 0, NOW)
+    assert max(len(delta.resets["quota"].baselines) for delta in store.dump()) == 2
+
+
+def test_deleted_counter_is_unlisted_until_it_is_incremented():
+    store, peer = create_pair()
+    store.increment_many({"a": 5, "b": 1, "zero": 0}, NOW)
+    store.reset("a", 0, NOW)
+    send_changes(store, peer)
+    for node in (store, peer):
+        assert list_values(node) == node.list_largest("", 10, NOW) == {"b": 1, "zero": 0}
+
+    peer.increment("a", 1, NOW)
+    peer.increment("a", -1, NOW)
+    send_changes(peer, store)
+    assert list_values(store) == list_values(peer) == {"a": 0, "b": 1, "zero": 0}
+
+
+# Replication
+
+
+def test_pages_apply_together_and_ignore_later_writes():
+    store, peer = create_pair()
     amounts = {f"c{number}": 1 for number in range(100)}
-    counter.increment_many(amounts, NOW)
-    (page,) = counter.deltas_after({counter.replica: 0}, limit=60)
-    assert not peer.merge(page)
-    assert peer.contents() == {}
+    store.increment_many(amounts, NOW)
+    snapshot = store.snapshot({FIRST_REPLICA: 0})
+    assert not peer.merge(*snapshot.page({FIRST_REPLICA: 0}, limit=60))
+    assert peer.vector() == {}
+    assert peer.partial_deltas() == {FIRST_REPLICA: (60, 100)}
 
-    counter.increment("c1", 1, NOW)
-    counter.increment("c99", 1, NOW)
-    assert send_changes(counter, peer, limit=60) == [True]
-    assert list_values(peer) == list_values(counter)
+    store.increment_many(amounts, NOW)
+    assert peer.merge(*snapshot.page({FIRST_REPLICA: 60}, limit=60))
+    assert peer.values() == amounts
 
 
-def test_a_page_must_not_be_older_than_the_pages_before_it():
-    """A counter that changed in between would be missing from all of them."""
-    counter, older = create_pair()
-    for number in range(10):
-        counter.increment(f"c{number}", 1, NOW)
-    send_changes(counter, older)
-    counter.increment("c0", 1, NOW)
+def test_snapshot_skips_sequences_outside_its_range():
+    store, _ = create_pair()
+    store.increment_many({"a": 1, "b": 1}, NOW)
+    snapshot = store.snapshot({FIRST_REPLICA: 1})
+    pages = [snapshot.page({FIRST_REPLICA: after}, ALL) for after in range(3)]
+    assert [len(page) for page in pages] == [0, 1, 0]
+
+
+def test_page_older_than_its_predecessors_is_rejected():
+    """A counter that changed in between would be missing from every page."""
+    store, _ = create_pair()
+    store.increment_many({f"c{number}": 1 for number in range(10)}, NOW)
+    older = store.snapshot({FIRST_REPLICA: 0})
+    store.increment("c0", 1, NOW)
+    [page] = store.snapshot({FIRST_REPLICA: 0}).page({FIRST_REPLICA: 0}, limit=5)
     peer = CounterStore()
-    (page,) = counter.deltas_after({counter.replica: 0}, limit=5)
-    assert "c0" not in page.entries
     assert not peer.merge(page)
-    (rest,) = older.deltas_after({page.replica: page.page_end}, ALL)
-    assert not peer.merge(rest)
-    assert peer.contents() == {}
+    assert not peer.merge(*older.page({FIRST_REPLICA: page.page_end}, ALL))
+    assert peer.vector() == {}
 
 
-def test_replica_is_continued_by_a_new_node():
-    """A node that stops hands its replica to a peer, and the peer to a node that joins."""
-    counter, peer = create_pair()
-    counter.increment("a", 1, NOW)
-    send_changes(counter, peer)
-    counter.stop()
-    spares = counter.release_replicas()
+def test_peer_cannot_write_to_our_replica():
+    """This forgery would push our next sequence beyond what peers and files accept."""
+    store, peer = create_pair()
+    store.increment("a", 1, NOW)
+    assert not store.merge(Delta(FIRST_REPLICA, 0, MAX_SEQUENCE, MAX_SEQUENCE, {}, [], {}))
+    store.increment("a", 1, NOW)
+    send_changes(store, peer)
+    assert peer.values() == {"a": 2}
+
+
+# Handoff
+
+
+@pytest.fixture
+def heir():
+    """A store that has adopted the replica of a stopped peer."""
+    store, peer = create_pair()
+    store.increment("a", 1, NOW)
+    send_changes(store, peer)
+    store.stop()
     with pytest.raises(Stopped):
-        counter.increment("a", 1, NOW)
-
-    peer.increment("b", 1, NOW)  # otherwise the peer would keep the spare for itself
-    peer.adopt_replicas(spares)
-    joining = CounterStore()
-    joining.adopt_replicas(peer.release_replicas())
-    send_changes(peer, joining)
-    dot = joining.increment("a", 1, NOW).dot
-    assert dot == (*spares, 2)
-    assert peer.release_replicas() == {}
+        store.increment("a", 1, NOW)
+    peer.adopt_replicas(store.release_replicas())
+    return peer
 
 
-def test_spare_is_kept_for_the_first_increment():
-    """A node that has not counted yet needs a replica itself."""
-    counter, peer = create_pair()
-    counter.increment("a", 1, NOW)
-    send_changes(counter, peer)
-    counter.stop()
-    spares = counter.release_replicas()
-    peer.adopt_replicas(spares)
-    assert peer.release_replicas() == {}
-    dot = peer.increment("a", 1, NOW).dot
-    assert dot == (*spares, 2)
+def test_node_keeps_an_adopted_replica_for_its_first_write(heir):
+    assert heir.release_replicas() == {}
+    assert heir.increment("a", 1, NOW).dot == (FIRST_REPLICA, 2)
 
 
-def test_erased_counters_are_not_listed():
-    """A counter disappears from lists when it is reset to 0, until it is incremented again."""
-    counter, peer = create_pair()
-    counter.increment("a", 5, NOW)
-    counter.increment_many({"b": 1, "zero": 0}, NOW)
-    counter.reset("a", 0, NOW)
-    send_changes(counter, peer)
-    for node in (counter, peer):
-        assert list_values(node) == {"b": 1, "zero": 0}
-        assert node.list_largest("", 10, NOW) == {"b": 1, "zero": 0}
-
-    peer.increment_many({"a": 1}, NOW)
-    peer.increment_many({"a": -1}, NOW)
-    assert list_values(peer) == {"a": 0, "b": 1, "zero": 0}
-
-
-def test_counter_tells_what_it_has_forgotten():
-    """A data file forgets the same windows and keys."""
-    counter = CounterStore(key_window_s=100)
-    counter.increment_many({"a@1s:1": 1}, NOW, key="old")
-    counter.increment_many({"a": 1}, NOW + 150, key="new")
-    assert counter.sizes()["windows"] == 1
-    assert counter.forgotten()[1] == NOW - MARGIN_S
-    counter.expire(NOW + 250, confirmed=counter.contents())
-    assert counter.forgotten() == (NOW + 190, NOW + 150 - MARGIN_S)
-    assert counter.sizes()["windows"] == 0
-
-
-def test_no_other_node_writes_to_the_replica_of_a_counter():
-    """Its next sequence would be too large for all peers, and for its data file."""
-    counter, peer = create_pair()
-    replica, _ = counter.increment("a", 1, NOW).dot
-    forged = Delta(replica, 0, MAX_SEQUENCE, MAX_SEQUENCE, {}, uses=[], resets={})
-    assert not counter.merge(forged)
-    counter.increment("a", 1, NOW)
-    send_changes(counter, peer)
-    assert list_values(peer) == {"a": 2}
+def test_node_with_a_replica_passes_an_adopted_one_on_once(heir):
+    busy, joiner = CounterStore(), CounterStore()
+    busy.increment("b", 1, NOW)
+    heir.stop()
+    for giver, taker in ((heir, busy), (busy, joiner)):
+        send_changes(giver, taker)
+        taker.adopt_replicas(giver.release_replicas())
+        assert giver.release_replicas() == {}
+    assert joiner.increment("a", 1, NOW).dot == (FIRST_REPLICA, 2)
 
 
 @pytest.mark.parametrize("through", [0, MAX_SEQUENCE])
-def test_a_spare_that_cannot_be_continued_is_ignored(through):
-    counter, peer = create_pair()
-    if through > 0:
-        counter.merge(Delta(REPLICA, 0, through, through, {}, uses=[], resets={}))
-    counter.adopt_replicas({REPLICA: through})
-    counter.increment("a", 1, NOW)
-    assert counter.release_replicas() == {}
-    send_changes(counter, peer)
-    assert list_values(peer) == {"a": 1}
+def test_replica_that_cannot_be_continued_is_not_adopted(through):
+    store, _ = create_pair()
+    store.merge(Delta(SECOND_REPLICA, 0, through, through, {}, [], {}))
+    store.adopt_replicas({SECOND_REPLICA: through})
+    assert store.increment("a", 1, NOW).dot == (FIRST_REPLICA, 1)
+    assert store.release_replicas() == {}
 
 
-def test_callback_is_called_once_after_the_next_change():
-    counter, peer = create_pair()
-    for change in (
-        lambda: counter.increment("a", 1, NOW),
-        lambda: counter.increment_many({"a": 1}, NOW, "key"),
-        lambda: counter.reset("a", 0, NOW),
-        lambda: send_changes(peer, counter),
-        counter.stop,  # there will be no further change
-    ):
-        peer.increment("a", 1, NOW)
-        callback = Mock()
-        counter.subscribe(callback)
-        change()
-        callback.assert_called_once()
+# Subscriptions and threads
 
 
-def test_callback_can_be_removed():
-    counter = CounterStore()
+@pytest.mark.parametrize("name", ["", "a"])
+def test_subscriber_is_called_once_on_the_next_change(name):
+    store, peer = create_pair()
+    peer.increment("a", 1, NOW)
     callback = Mock()
-    counter.subscribe(callback)
-    counter.unsubscribe(callback)
-    counter.increment("a", 1, NOW)
+    changes = [
+        lambda: store.increment("a", 1, NOW),
+        lambda: store.reset("a", 0, NOW),
+        lambda: send_changes(peer, store),
+        store.stop,
+    ]
+    for count, change in enumerate(changes, start=1):
+        store.subscribe(callback, name)
+        change()
+        change()
+        assert callback.call_count == count
+
+
+def test_subscriber_wakes_only_for_its_own_counter():
+    store, peer = create_pair()
+    callback = Mock()
+    store.subscribe(callback, "w@60m")
+    for node in (store, peer):
+        node.increment("other", 1, NOW)
+    sync(store, peer)
+    callback.assert_not_called()
+    store.increment("w@1h", 1, NOW)
+    callback.assert_called_once()
+
+
+def test_unsubscribe():
+    store, callback = CounterStore(), Mock()
+    store.subscribe(callback, "a")
+    store.unsubscribe(callback, "a")
+    store.increment("a", 1, NOW)
     callback.assert_not_called()
 
 
-def test_threads_can_count_at_the_same_time():
-    """No increment gets lost, and a peer never receives half of a batch."""
-    counter = CounterStore()
-    peer = CounterStore()
+def test_concurrent_writers_lose_nothing_and_batches_replicate_atomically():
+    store, peer = create_pair()
 
     def count():
         for _ in range(2000):
-            counter.increment("a", 1, NOW)
-            counter.increment_many({"b": 1, "c": 1}, NOW)
+            store.increment("a", 1, NOW)
+            store.increment_many({"b": 1, "c": 1}, NOW)
 
     threads = [threading.Thread(target=count) for _ in range(3)]
     for thread in threads:
         thread.start()
     while any(thread.is_alive() for thread in threads):
-        send_changes(counter, peer)
+        send_changes(store, peer)
         assert peer.value("b", NOW) == peer.value("c", NOW)
-    send_changes(counter, peer)
-    assert list_values(peer) == {"a": 6000, "b": 6000, "c": 6000}
+    send_changes(store, peer)
+    assert peer.values() == {"a": 6000, "b": 6000, "c": 6000}

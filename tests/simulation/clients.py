@@ -1,174 +1,262 @@
-"""The clients of a simulated cluster.
+"""The clients of a simulated cluster, and the oracle that checks what nodes report.
 
-They remember what the nodes have acknowledged.  So they know what each node must show: the sum
-of the increments that it holds, without those that a reset has erased, and with one increment
-for each request.  They ask a node only which increments it holds.
+The oracle remembers every increment individually. Given a node's version vector, it works out
+each counter's value by brute force: one copy of each request, minus what resets have erased.
 """
 
-from collections.abc import Iterable
+import random
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from counter.crdt.changes import Change, Delta
-from counter.crdt.errors import NotCounted
-from counter.crdt.identifiers import Dot
-from counter.crdt.store import IncrementResult
+from counter.crdt.errors import KeyReused, NotCounted
+from counter.crdt.identifiers import MAX_SEQUENCE, Dot, Key, SessionKey
+from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_BOUNDS, Bounds
 from counter.crdt.windows import parse_series, resolve_name
-from tests.simulation.network import Node
+from tests.simulation.network import Network, Node
 
 KEY_WINDOW_S = 100.0
-MARGIN_S = 60.0  # the largest difference between the times of two nodes
+RETRY_S = KEY_WINDOW_S - MAX_CLOCK_SKEW_S  # for how long a request may be retried
 
 PLAIN_NAMES = list("abcdefgh")
 SERIES = "s@30s:2"
+NAMES = [*PLAIN_NAMES, SERIES]
+KEYS = [f"key-{number}" for number in range(6)]
+AMOUNTS = (-3, -1, 1, 2, 5)
 
 
 @dataclass(eq=False)
 class Request:
-    """Amounts to add to counters, or the new value of one counter."""
+    """Amounts to add to counters, or one counter's new value."""
 
-    amounts: dict[str, int]  # by name
+    amounts: dict[str, int]
+    sent_at: float  # the first attempt
     is_reset: bool = False
-    key: str | None = None  # with a key, the client may repeat the request at any node
-    sent_at: float = 0.0  # for the first time
-    dots: set[Dot] = field(default_factory=set)  # returned by the nodes that counted it
+    key: Key | None = None
+    bounds: Bounds = NO_BOUNDS
+    is_withdrawn: bool = False  # the client saw it rejected, but a proxy's copy may count
+    dots: set[Dot] = field(default_factory=set)  # under which nodes have counted it
+
+    def is_home(self, dot: Dot) -> bool:
+        return isinstance(self.key, SessionKey) and self.key.session.endswith(dot[0])
 
 
 @dataclass(eq=False)
 class Increment:
-    """An increment that a node has acknowledged."""
+    """One counter's part of a request, as counted by one node."""
 
     counter: str
     amount: int
-    batch: Dot  # the last increment of the same request
-    erased: frozenset[Dot] = frozenset()  # the increments that it erases, if it is a reset
+    request: Request
+    last_dot: Dot  # of the whole batch
+    erases: set[Dot]  # empty unless it is a reset
+    builds_on: set[Dot]  # earlier resets that all of the node's peers had applied
 
 
 class Clients:
-    def __init__(self) -> None:
-        self.increments: dict[Dot, Increment] = {}
-        self.requests: list[Request] = []  # those with a key
+    """Sends random requests and retries, and checks the resulting values."""
 
-    # Requests.
-
-    def send(self, node: Node, request: Request) -> None:
-        """Let a node count a request, and remember its answer.
-
-        The node may refuse the request, as long as it does not know the time.
-        """
-        needs_time = request.key is not None or SERIES in request.amounts
-        if needs_time and not node.has_right_time:
-            return
-        erased = frozenset[Dot]()
-        if request.is_reset:
-            erased = self._find_erased(node, request)
-        try:
-            counted = count(node, request)
-        except NotCounted:
-            return
-        if counted.is_replay:
-            assert counted.dot in request.dots, "a request was taken for another"
-            return
-        if request.is_reset:
-            assert counted.values == request.amounts, "a reset has not set the new value"
-        if request.key is not None and not request.dots:
-            self.requests.append(request)
-        request.dots.add(counted.dot)
-        self._remember(node, request, counted.dot, erased)
-        node.push_soon()
-
-    def _find_erased(self, node: Node, request: Request) -> frozenset[Dot]:
-        """Return the increments that a reset erases at a node."""
-        ((name, _),) = request.amounts.items()
-        counter = resolve_name(name, node.now())
-        erased = set()
-        for dot, increment in self._held_increments(node).items():
-            if increment.counter == counter:
-                erased.add(dot)
-                erased |= increment.erased  # even if this node does not hold them
-        return frozenset(erased)
-
-    def _remember(
-        self, node: Node, request: Request, last: Dot, erased: frozenset[Dot]
+    def __init__(
+        self, network: Network, rng: random.Random, running_nodes: Callable[[], list[Node]]
     ) -> None:
-        replica, last_sequence = last
-        sequence = last_sequence - len(request.amounts)
-        for name, amount in request.amounts.items():
-            sequence += 1
-            dot = (replica, sequence)
-            assert dot not in self.increments, f"{dot} was issued twice"
+        self._network = network
+        self._random = rng
+        self._running_nodes = running_nodes
+        self._increments: dict[Dot, Increment] = {}
+        self._keyed: list[Request] = []
+        self._idle_sessions: list[SessionKey] = []  # the next key of each
+
+    # The workload.
+
+    def send_plain(self, node: Node | None = None) -> None:
+        """Send a request without a key."""
+        self._send(self._new_request(), node)
+
+    def send_keyed(self) -> None:
+        """Send a request under a free key, and sometimes a conflicting one."""
+        cutoff = self._network.now - 2 * KEY_WINDOW_S
+        in_use = {request.key for request in self._keyed if request.sent_at > cutoff}
+        if free := [key for key in KEYS if key not in in_use]:
+            request = self._new_request(self._random.choice(free))
+            self._send(request)
+            if self._random.random() < 0.2:
+                conflicting = self._new_request(request.key)
+                conflicting.amounts = dict.fromkeys(conflicting.amounts, 7)
+                self._send(conflicting)
+
+    def retry(self) -> None:
+        """Resend a recent request to any node, as a client or a proxy might."""
+        cutoff = self._network.now - RETRY_S
+        if recent := [request for request in self._keyed if request.sent_at > cutoff]:
+            self._send(self._random.choice(recent))
+
+    def send_in_session(self) -> None:
+        """Send one or two requests the way docs/sessions.md tells clients to."""
+        rng = self._random
+        for _ in range(rng.choice((1, 2))):
+            key = self._idle_sessions.pop() if self._idle_sessions else None
+            request = self._new_request(key or f"first-{len(self._keyed)}")
+            if rng.random() < 0.15:
+                request.bounds = Bounds(maximum=10)
+            if rng.random() < 0.25:
+                self._send(request)  # a proxy gets no response, and retries without saying so
+            nodes = self._running_nodes()
+            homes = [node for node in nodes if request.is_home((str(node.counter.replica), 0))]
+            dot = self._send(request, homes[0] if homes and rng.random() < 0.85 else None)
+            if rng.random() < 0.05:
+                continue  # the response is lost and the client gives up, ending the session
+            if key and (dot is None or request.is_home(dot)):
+                request.is_withdrawn = dot is None
+                self._idle_sessions.append(key._replace(number=key.number + 1))
+            elif dot:
+                self._idle_sessions.append(SessionKey(f"{len(self._keyed):032x}/{dot[0]}", 1))
+
+    def reset_everywhere(self) -> None:
+        """Reset one counter on all nodes at the same moment."""
+        name = self._random.choice(PLAIN_NAMES)
+        for node in self._running_nodes():
+            value = self._random.choice((0, 10, 10, 20))
+            self._send(Request({name: value}, self._network.now, is_reset=True), node)
+
+    def _new_request(self, key: Key | None = None) -> Request:
+        rng = self._random
+        is_reset = rng.random() < 0.05
+        if is_reset:
+            amounts = {rng.choice(PLAIN_NAMES): rng.choice((0, 0, 10))}
+        else:
+            names = rng.sample(NAMES, rng.choice((1, 1, 1, 4, 8)))
+            amounts = {name: rng.choice(AMOUNTS) for name in names}
+        request = Request(amounts, self._network.now, is_reset, key)
+        if key:
+            self._keyed.append(request)
+        return request
+
+    def _send(self, request: Request, node: Node | None = None) -> Dot | None:
+        """Deliver a request, by default to a random node. Return None if it is rejected."""
+        if node is None and (nodes := self._running_nodes()):
+            node = self._random.choice(nodes)
+        needs_time = request.key is not None or SERIES in request.amounts
+        if node is None or (needs_time and not node.has_right_time):
+            return None
+        store, now = node.counter, node.now()
+        try:
+            if request.is_reset:
+                [(name, value)] = request.amounts.items()
+                result = store.reset(name, value, now, request.key)
+            else:
+                result = store.increment_many(
+                    request.amounts, now, request.key, request.bounds
+                )
+        except KeyReused:
+            assert not any(map(store.has_applied, request.dots)), "a retry was not recognized"
+            return None
+        except NotCounted:
+            return None
+        if result.is_replay:
+            assert result.dot in request.dots, "a request was mistaken for another"
+        else:
+            assert not any(map(store.has_applied, request.dots)), "a retry was counted again"
+            assert not request.is_reset or result.values == request.amounts, "a reset failed"
+            self._record(node, request, result.dot)
+            node.push_soon()
+        return result.dot
+
+    # The oracle.
+
+    def _record(self, node: Node, request: Request, last_dot: Dot) -> None:
+        request.dots.add(last_dot)
+        erases: set[Dot] = set()
+        builds_on: set[Dot] = set()
+        if request.is_reset:
+            stable = node.counter._stable or {}
+            for dot, earlier in self._applied(node).items():
+                if earlier.counter in request.amounts:
+                    erases |= {dot, *earlier.erases}
+                    builds_on |= earlier.builds_on
+                    if earlier.request.is_reset and dot[1] <= stable.get(dot[0], 0):
+                        builds_on.add(dot)
+        replica, last = last_dot
+        first = last - len(request.amounts) + 1
+        for sequence, (name, amount) in enumerate(request.amounts.items(), first):
+            assert (replica, sequence) not in self._increments, "a dot was issued twice"
             counter = resolve_name(name, node.now())
-            self.increments[dot] = Increment(counter, amount, last, erased)
+            increment = Increment(counter, amount, request, last_dot, erases, builds_on)
+            self._increments[replica, sequence] = increment
 
-    def would_count_twice(self, changes: Iterable[Change], now: float) -> bool:
-        """Return whether old changes have a request that nobody can recognize any more.
+    def would_count_twice(self, changes: Iterable[Change]) -> bool:
+        """Return whether a file holds a duplicate whose other record may have expired.
 
-        Keys are forgotten after a while.  So a file must not bring back a request after that,
-        if another node has counted it as well.
+        Restoring such a file is outside the exactly-once guarantee.
         """
-        twins = set()
-        for request in self.requests:
-            if len(request.dots) > 1:
-                twins |= request.dots
-        for change in changes:
-            if isinstance(change, Delta):
-                for use in change.uses:
-                    if use.dot in twins and now > use.accepted_at + KEY_WINDOW_S:
-                        return True
+        deltas = [change for change in changes if isinstance(change, Delta)]
+        saved = {(record.replica, record.key) for delta in deltas for record in delta.records}
+        for request in self._keyed:
+            if len(request.dots) > 1 and request.sent_at < self._network.now - KEY_WINDOW_S:
+                key = (
+                    request.key.session if isinstance(request.key, SessionKey) else request.key
+                )
+                if any((replica, key) in saved for replica, _ in request.dots):
+                    return True
         return False
 
-    # What nodes must show.
-
     def check(self, node: Node) -> None:
-        """Compare the values that a node shows with the increments that it holds."""
-        held = self._held_increments(node)
-        ignored = self._repetitions(held.keys())
-        erased = {dot for increment in held.values() for dot in increment.erased}
-        shown = show_values(node)
-        expected = dict.fromkeys(shown, 0)
-        for dot, increment in held.items():
-            is_counted = dot not in erased and increment.batch not in ignored
-            if is_counted and increment.counter in expected:
-                expected[increment.counter] += increment.amount
-        assert shown == expected, f"shown {shown}, expected {expected}"
+        """Assert that a node's values follow from the increments that it has applied."""
+        applied = self._applied(node)
+        duplicates = self._duplicates(node)
+        actual = read_values(node)
+        erased: set[Dot] = set()
+        for increment in applied.values():
+            if increment.erases:
+                erased |= increment.erases
+                # Only a node that joined later can lack a reset that this one builds on.
+                if not increment.builds_on <= applied.keys():
+                    actual.pop(increment.counter, None)
 
-    def _held_increments(self, node: Node) -> dict[Dot, Increment]:
+        expected = dict.fromkeys(actual, 0)
+        resets = {}
+        for dot, increment in applied.items():
+            if dot in erased or increment.last_dot in duplicates:
+                continue
+            if increment.counter in expected and increment.amount:
+                if increment.request.is_reset:
+                    resets[dot] = (increment.counter, increment.amount)
+                else:
+                    expected[increment.counter] += increment.amount
+        winners = dict(resets[dot] for dot in sorted(resets))
+        for counter, value in winners.items():
+            expected[counter] += value
+        assert actual == expected, f"got {actual}, expected {expected}"
+
+    def _applied(self, node: Node) -> dict[Dot, Increment]:
         vector = node.counter.vector()
-        held = {}
-        for dot, increment in self.increments.items():
-            replica, sequence = dot
-            if vector.get(replica, 0) >= sequence:
-                held[dot] = increment
-        return held
+        increments = self._increments.items()
+        return {dot: each for dot, each in increments if dot[1] <= vector.get(dot[0], 0)}
 
-    def _repetitions(self, held: Iterable[Dot]) -> set[Dot]:
-        """Return the increments that do not count, because their requests count already."""
-        repetitions = set()
-        for request in self.requests:
+    def _duplicates(self, node: Node) -> set[Dot]:
+        """Return the last dots of the batches that must not count on a node."""
+        store = node.counter
+        duplicates: set[Dot] = set()
+        withdrawn: set[Dot] = set()
+        for request in self._keyed:
             if len(request.dots) > 1:
-                repetitions.update(sorted(request.dots & held)[1:])
-        return repetitions
+                dots = sorted(filter(store.has_applied, request.dots))
+                duplicates.update(sorted(dots, key=request.is_home, reverse=True)[1:])
+            if request.is_withdrawn:
+                withdrawn |= request.dots
+        if withdrawn:  # these may count once or not at all, so follow the node's decision
+            cancellations, _ = store.cancellations_after(0, MAX_SEQUENCE)
+            cancelled = {
+                each.cancelled for each in cancellations if store.has_applied(each.kept)
+            }
+            duplicates |= withdrawn & cancelled
+        return duplicates
 
 
-def count(node: Node, request: Request) -> IncrementResult:
-    """Call the method of the counter that the API would call for a request."""
-    counter = node.counter
-    now = node.now()
-    if request.is_reset:
-        ((name, new_value),) = request.amounts.items()
-        return counter.reset(name, new_value, now, request.key)
-    return counter.increment_many(request.amounts, now, request.key)
-
-
-def show_values(node: Node) -> dict[str, int]:
-    """Return the values that a node shows: {name of a counter or window: value}.
-
-    Without knowing the time, the node cannot know the current window.
-    """
+def read_values(node: Node) -> dict[str, int]:
+    """Return a node's plain counters and, if it knows the time, its readable windows."""
     now = node.now()
     values = {name: node.counter.value(name, now) for name in PLAIN_NAMES}
-    if not node.has_right_time:
-        return values
-    series = parse_series(SERIES)
-    for start, value in node.counter.windows(SERIES, series.keep + 1, now):
-        values[resolve_name(SERIES, start)] = value
+    if node.has_right_time:
+        for start, value in node.counter.windows(SERIES, parse_series(SERIES).keep + 1, now):
+            values[resolve_name(SERIES, start)] = value
     return values

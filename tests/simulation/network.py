@@ -123,7 +123,7 @@ class Node(Process):
     def save(self) -> DataFile:
         """Return what the node's data file would contain now."""
         state = RestartState.capture(self.membership.members(), self.clock.horizon())
-        return DataFile(list(self.counter.changes_since({})), state.to_metadata())
+        return DataFile(list(self.counter.dump()), state.to_metadata())
 
     def stop(self) -> None:
         """Start a graceful shutdown, which takes some virtual time."""

@@ -25,14 +25,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from counter.protocol.messages import State
 from counter.runtime.config import Config
-from tests.simulation.clients import (
-    KEY_WINDOW_S,
-    MARGIN_S,
-    PLAIN_NAMES,
-    SERIES,
-    Clients,
-    Request,
-)
+from tests.simulation.clients import KEY_WINDOW_S, Clients
 from tests.simulation.network import EPOCH_S, NO_FILE, DataFile, Network, Node
 
 # Long intervals let keys and windows expire without simulating too many heartbeats.
@@ -58,10 +51,6 @@ TOPOLOGIES = {
     "mesh": lambda index, size, rng: range(size),
 }
 
-NAMES = [*PLAIN_NAMES, SERIES]
-KEYS = [f"key-{number}" for number in range(6)]
-REPEAT_S = KEY_WINDOW_S - MARGIN_S  # in which a client repeats a request
-AMOUNTS = (-3, -1, 1, 2, 5)
 CLOCK_ERRORS_S = (0, -3, 50, -50, 400, -400, 1e7, -1e7)  # of the wrong clocks
 
 
@@ -88,7 +77,7 @@ class Simulation:
             config=CONFIG,
         )
         self.network.encoded = 0.05
-        self.clients = Clients()
+        self.clients = Clients(self.network, self.random, self.running_nodes)
 
         size = self.random.choice((2, 3, 3, 3, 4))
         topology = self.random.choice(list(TOPOLOGIES.values()))
@@ -110,45 +99,6 @@ class Simulation:
 
     def node_on(self, machine: Machine) -> Node:
         return self.network.nodes[machine.address]
-
-    # Clients.
-
-    def create_request(self) -> Request:
-        if self.random.random() < 0.05:
-            name = self.random.choice(NAMES)
-            return Request({name: self.random.choice((0, 0, 10))}, is_reset=True)
-        size = self.random.choice((1, 1, 1, 4, 8))
-        amounts = {}
-        for name in self.random.sample(NAMES, size):
-            amounts[name] = self.random.choice(AMOUNTS)
-        return Request(amounts)
-
-    def count(self) -> None:
-        """Send a request without a key."""
-        self.send(self.create_request())
-
-    def request(self) -> None:
-        """Send a new request under a key, or repeat one."""
-        now = self.network.now
-        requests = self.clients.requests
-        repeatable = [old for old in requests if now < old.sent_at + REPEAT_S]
-        if repeatable and self.random.random() < 0.7:
-            self.send(self.random.choice(repeatable))
-            return
-        used_keys = {old.key for old in requests if now < old.sent_at + 2 * KEY_WINDOW_S}
-        free_keys = [key for key in KEYS if key not in used_keys]
-        if not free_keys:
-            return
-        request = self.create_request()
-        request.key = self.random.choice(free_keys)
-        request.sent_at = now
-        self.send(request)
-
-    def send(self, request: Request) -> None:
-        nodes = self.running_nodes()
-        if nodes:
-            node = self.random.choice(nodes)
-            self.clients.send(node, request)
 
     # Starting and stopping nodes.
 
@@ -200,7 +150,7 @@ class Simulation:
         backup = self.random.choice(self.backups)
         merged = replace(machine.file, changes=[*machine.file.changes, *backup.changes])
         file = self.random.choice((NO_FILE, machine.file, backup, merged))
-        if self.clients.would_count_twice(file.changes, self.network.true_time()):
+        if self.clients.would_count_twice(file.changes):
             return
         if self.random.random() < 0.2:
             self.move(machine)
@@ -220,7 +170,7 @@ class Simulation:
             node = self.start(machine, file)
         for _ in range(3):  # clients use the node while it is still catching up
             self.network.run(self.random.choice((0, 0.05, 0.5)))
-            self.clients.send(node, self.create_request())
+            self.clients.send_plain(node)
             self.check(self.network.alive())
 
     def save(self) -> None:
@@ -274,8 +224,11 @@ class Simulation:
 
     def inject_faults(self, steps: int = 150) -> None:
         weights = {
-            self.count: 30,
-            self.request: 20,
+            self.clients.send_plain: 18,
+            self.clients.send_keyed: 6,
+            self.clients.send_in_session: 9,
+            self.clients.retry: 16,
+            self.clients.reset_everywhere: 1,
             self.save: 3,
             self.stop_node: self.restart_weight,
             self.restart_node: 2 * self.restart_weight,
@@ -397,7 +350,7 @@ class Simulation:
         """No two nodes write to the same replica, or are entitled to do so later."""
         writers: list[str] = []
         for node in self.network.alive():
-            replicas = {node.counter.replica, *node.counter._spares}
+            replicas = {node.counter.replica, *node.counter._released}
             writers += [replica for replica in replicas if replica]
         assert len(set(writers)) == len(writers), "a replica has two writers"
 

@@ -1,7 +1,4 @@
-"""What a node has saved can be loaded: after a crash, from a copy, and from a full disk.
-
-A damaged file, or the file of another cluster, is refused.
-"""
+"""Data files survive crashes, copying and full disks, and damaged ones are rejected."""
 
 import contextlib
 import os
@@ -16,12 +13,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from counter.crdt.identifiers import SessionKey
 from counter.crdt.store import CounterStore
 from counter.runtime.config import Config
 from counter.runtime.waiters import Waiters
-from counter.storage.datafile import DataFile, DataFileError, lock_file
+from counter.storage.datafile import DataFile, DataFileError, lock_data_file
 from counter.storage.writer import DataWriter
-from tests.helpers import DEADLINE_S, NOW, list_values, load, save, wait_until
+from tests.helpers import DEADLINE_S, NOW, list_values, load, save, send_changes, wait_until
 
 ROOT = Path(__file__).parents[2]
 
@@ -29,85 +27,112 @@ ROOT = Path(__file__).parents[2]
 COUNT_FOREVER = """
 import sys
 sys.path.append("tests")
-from tests.storage.test_storage import NOW, open_store
-counter, store = open_store(sys.argv[1])
-store.start()
+from tests.storage.test_storage import NOW, open_writer
+store, writer = open_writer(sys.argv[1])
+writer.start()
 while True:
-    counted = counter.increment("visits", 1, NOW)
-    if store.wait_until_saved(counted.dot, 5):
-        print(counted.values["visits"], flush=True)
+    result = store.increment("visits", 1, NOW)
+    if writer.wait_until_saved(result.dot, 5):
+        print(result.values["visits"], flush=True)
 """
 
 
-def open_store(path, cluster="test"):
-    """Return a counter with the changes in a file, and the store that saves its changes."""
-    counter = CounterStore()
-    store = DataWriter(Config(data=str(path), cluster=cluster), counter, Waiters())
-    return counter, store
+def open_writer(path, cluster="test"):
+    """Return a store loaded from a file, and its writer."""
+    store = CounterStore()
+    writer = DataWriter(Config(data=str(path), cluster=cluster), store, Waiters())
+    return store, writer
 
 
-def start_store(path):
-    """Return a counter that has counted once, and the running store that has saved this."""
-    counter, store = open_store(path)
-    store.start()
-    dot = counter.increment("visits", 1, NOW).dot
-    assert store.wait_until_saved(dot, DEADLINE_S)
-    return counter, store
+def start_writer(path):
+    """Return a store with one saved increment, and its running writer."""
+    store, writer = open_writer(path)
+    writer.start()
+    dot = store.increment("visits", 1, NOW).dot
+    assert writer.wait_until_saved(dot, DEADLINE_S)
+    return store, writer
 
 
-def make_counter():
-    """Return a counter with changes of every kind."""
-    counter = CounterStore()
+def make_store():
+    """Return a store with changes of every kind."""
+    store = CounterStore()
     other = CounterStore()
     for number in range(50):
-        counter.increment(f"counter-{number}", number + 1, NOW)
-    counter.increment("visits@1h", 3, NOW)
-    counter.increment_many({"a": 1, "b": 2}, NOW, "key")
+        store.increment(f"counter-{number}", number + 1, NOW)
+    store.increment("visits@1h", 3, NOW)
+    store.increment_many({"a": 1, "b": 2}, NOW, "key")
     other.increment_many({"a": 1, "b": 2}, NOW + 1, "key")  # counted twice, so cancelled
-    for change in other.changes_since({}):
-        counter.merge(change)
-    counter.reset("counter-1", 7, NOW)
-    assert list_values(counter)["a"] == 1
-    return counter
+    for change in other.dump():
+        store.merge(change)
+    store.reset("counter-1", 7, NOW)
+    assert list_values(store)["a"] == 1
+    return store
 
 
 def test_every_kind_of_change_can_be_loaded(tmp_path):
-    counter = make_counter()
-    save(tmp_path / "data", counter)
+    store = make_store()
+    save(tmp_path / "data", store)
     loaded = load(tmp_path / "data")
-    assert list_values(loaded) == list_values(counter)
-    assert loaded.contents() == counter.contents()
+    assert list_values(loaded) == list_values(store)
+    assert loaded.vector() == store.vector()
     repeated = loaded.increment_many({"a": 1, "b": 2}, NOW, "key")
     assert repeated.is_replay
 
 
-def test_an_empty_file_becomes_private(tmp_path):
+def test_empty_file_becomes_private(tmp_path):
     (tmp_path / "data").touch(mode=0o644)
-    save(tmp_path / "data", make_counter())
+    save(tmp_path / "data", make_store())
     assert (tmp_path / "data").stat().st_mode & 0o777 == 0o600
 
 
-def test_forgotten_windows_and_keys_are_deleted(tmp_path):
-    save(tmp_path / "data", make_counter())
+def test_file_from_version_2_0_loads_with_the_same_counts(tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
+        db.executescript(Path(__file__).with_name("format4.sql").read_text(encoding="utf-8"))
+    store, writer = start_writer(tmp_path / "data")
+    assert writer.metadata == {"node": "33333333-0000-8000"}
+    assert store.increment_many({"ü": 1, "w@1h": 2}, NOW, "key").is_replay
+    assert writer.stop(DEADLINE_S)
+    assert list_values(load(tmp_path / "data")) == {
+        "quota": 11,
+        "ü": 1,
+        "visits": 1,
+        "w@1h": 2,
+    }
+
+
+def test_file_is_read_in_bounded_pages(tmp_path):
+    store = CounterStore()
+    for number in range(2500):
+        store.increment(f"c{number % 700}", 1, NOW, f"key-{number}")
+    save(tmp_path / "data", store)
     with contextlib.closing(DataFile(str(tmp_path / "data"), "test")) as file:
-        file.forget(windows_until=NOW + 10**6, keys_before=NOW + 10**6)
+        assert max(len(page.records) for page in file.changes()) <= 1000
+    assert load(tmp_path / "data").dump() == store.dump()
+
+
+def test_file_drops_exactly_what_memory_drops(tmp_path):
+    store, writer = start_writer(tmp_path / "data")
+    peer = CounterStore()
+    for node in (store, peer):
+        node.increment_many({"old@1s": 1, "revived@1s": 1}, NOW, "duplicate")
+    send_changes(peer, store)
+    later = NOW + 10**6
+    for id, number, now in (("a", 1, NOW), ("b", 1, later), ("b", 2, later)):
+        key = SessionKey(f"{id * 32}/{store.replica}", number)
+        assert writer.wait_until_saved(store.increment("a", 1, now, key).dot, DEADLINE_S)
+    store.expire(later, store.vector())
+    store.increment("revived@1s", 5, NOW, "after the clock went back")
+    assert writer.stop(DEADLINE_S)
+
+    with contextlib.closing(DataFile(str(tmp_path / "data"), "test")) as file:
+        assert list(file.changes()) == store.dump()
     loaded = load(tmp_path / "data")
-    assert "visits@1h" not in list_values(loaded)
-    assert not loaded.increment_many({"a": 1, "b": 2}, NOW, "key").is_replay
-    assert list_values(loaded)["counter-5"] == 6
+    assert loaded.increment("a", 1, later, key).is_replay
+    assert list_values(loaded) == {"a": 3, "revived@1s": 5, "visits": 1}
 
 
-def test_a_key_stays_in_the_file_although_the_time_went_back(tmp_path):
-    counter = make_counter()
-    counter.increment("a", 1, NOW - 5, "late")
-    save(tmp_path / "data", counter)
-    with contextlib.closing(DataFile(str(tmp_path / "data"), "test")) as file:
-        file.forget(*counter.forgotten())
-    assert load(tmp_path / "data").increment("a", 1, NOW, "late").is_replay
-
-
-def test_a_file_can_be_read_while_it_is_written_and_after_a_kill(tmp_path):
-    """All queries of a reader must see the file at the same moment."""
+def test_file_can_be_read_while_it_is_written_and_after_a_kill(tmp_path):
+    """A reader needs one consistent view across its queries."""
     command = [sys.executable, "-B", "-c", COUNT_FOREVER, str(tmp_path / "data")]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
         saved = [process.stdout.readline()]
@@ -118,9 +143,9 @@ def test_a_file_can_be_read_while_it_is_written_and_after_a_kill(tmp_path):
     assert list_values(load(tmp_path / "data"))["visits"] >= int(saved[-1])
 
 
-def test_a_kill_during_the_creation_of_a_file_does_no_harm(tmp_path):
+def test_kill_during_file_creation_is_harmless(tmp_path):
     with contextlib.closing(sqlite3.connect(tmp_path / "data", isolation_level=None)) as db:
-        db.execute("PRAGMA cache_size = 1")  # so it writes before the end of a transaction
+        db.execute("PRAGMA cache_size = 1")  # forces writes before the commit
         db.execute("BEGIN")
         db.execute("CREATE TABLE item(value TEXT)")
         db.executemany("INSERT INTO item VALUES (?)", [["x" * 4000]] * 100)
@@ -130,14 +155,14 @@ def test_a_kill_during_the_creation_of_a_file_does_no_harm(tmp_path):
     assert list_values(load(tmp_path / "killed")) == {}
 
 
-def test_the_file_of_another_cluster_is_refused(tmp_path):
-    save(tmp_path / "data", make_counter())
-    with pytest.raises(DataFileError, match="is of the cluster 'test', not 'other'"):
+def test_file_of_another_cluster_is_rejected(tmp_path):
+    save(tmp_path / "data", make_store())
+    with pytest.raises(DataFileError, match="belongs to cluster 'test', not 'other'"):
         load(tmp_path / "data", cluster="other")
 
 
 @pytest.mark.parametrize("content", [b"visits,1\n", b"\0" * 9000])
-def test_other_files_are_refused_and_stay_as_they_are(tmp_path, content):
+def test_other_files_are_rejected_and_left_untouched(tmp_path, content):
     path = tmp_path / "data"
     path.write_bytes(content)
     with pytest.raises(DataFileError):
@@ -146,13 +171,13 @@ def test_other_files_are_refused_and_stay_as_they_are(tmp_path, content):
 
 
 @pytest.mark.parametrize("times", [50, pytest.param(500, marks=pytest.mark.heavy)])
-def test_a_damaged_file_is_refused_or_loaded_without_a_mistake(tmp_path, times):
-    counter = make_counter()
+def test_damaged_file_is_rejected_or_loaded_correctly(tmp_path, times):
+    store = make_store()
     path = tmp_path / "data"
-    save(path, counter)
+    save(path, store)
     content = path.read_bytes()
     rng = random.Random(1)
-    refused = 0
+    rejected = 0
     for _ in range(times):
         damaged = bytearray(content)
         damaged[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
@@ -160,17 +185,17 @@ def test_a_damaged_file_is_refused_or_loaded_without_a_mistake(tmp_path, times):
         try:
             loaded = load(path)
         except DataFileError:
-            refused += 1
+            rejected += 1
         else:
-            assert list_values(loaded) == list_values(counter)
+            assert list_values(loaded) == list_values(store)
         for name in ("data-wal", "data-shm"):
             (tmp_path / name).unlink(missing_ok=True)
-    assert refused > times / 10
+    assert rejected > times / 10
 
 
 @contextlib.contextmanager
 def full_disk(size):
-    """Let no file of this process grow beyond a size in bytes."""
+    """Limit this process's files to `size` bytes."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard_limit))
     try:
@@ -179,53 +204,57 @@ def full_disk(size):
         resource.setrlimit(resource.RLIMIT_FSIZE, (hard_limit, hard_limit))
 
 
-def test_a_node_continues_while_the_disk_is_full(tmp_path, monkeypatch, caplog):
+def test_node_continues_while_the_disk_is_full(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("counter.storage.writer.RETRY_S", 0.1)
-    counter, store = start_store(tmp_path / "data")
-    fail = Mock(wraps=store._fail)
-    monkeypatch.setattr(store, "_fail", fail)
+    store, writer = start_writer(tmp_path / "data")
+    fail = Mock(wraps=writer._fail)
+    monkeypatch.setattr(writer, "_fail", fail)
     with full_disk(os.path.getsize(tmp_path / "data-wal")):
-        dot = counter.increment("visits", 1, NOW).dot
-        assert not store.wait_until_saved(dot, DEADLINE_S)
-        assert not store.status().ok
-        assert store.status().lag_increments > 0
+        dot = store.increment("visits", 1, NOW).dot
+        assert not writer.wait_until_saved(dot, DEADLINE_S)
+        assert not writer.status().ok
+        assert writer.status().lag_increments > 0
         wait_until(lambda: fail.call_count > 2)
-        assert counter.increment("visits", 1, NOW).values == {"visits": 3}
-    wait_until(lambda: store.status().ok)
-    assert store.stop(DEADLINE_S)
+        assert store.increment("visits", 1, NOW).values == {"visits": 3}
+    wait_until(lambda: writer.status().ok)
+    assert writer.stop(DEADLINE_S)
     assert list_values(load(tmp_path / "data")) == {"visits": 3}
     assert len([record for record in caplog.records if record.levelname == "ERROR"]) == 1
 
 
-def test_a_file_that_was_deleted_is_written_and_locked_again(tmp_path, monkeypatch):
+def test_file_that_was_deleted_is_written_and_locked_again(tmp_path, monkeypatch):
     monkeypatch.setattr("counter.storage.writer.RETRY_S", 0.1)
-    counter, store = start_store(tmp_path / "data")
+    store, writer = start_writer(tmp_path / "data")
     for name in ("data", "data-wal", "data-shm", "data-lock"):
         (tmp_path / name).unlink()
-    counter.increment("visits", 1, NOW)
-    wait_until(lambda: (tmp_path / "data").exists() and store.status().ok)
+    store.increment("visits", 1, NOW)
+    wait_until(lambda: (tmp_path / "data").exists() and writer.status().ok)
     with pytest.raises(DataFileError, match="in use"):
-        lock_file(str(tmp_path / "data"))
-    assert store.stop(DEADLINE_S)
+        lock_data_file(str(tmp_path / "data"))
+    assert writer.stop(DEADLINE_S)
     assert list_values(load(tmp_path / "data")) == {"visits": 2}
 
 
-def test_a_file_knows_its_previous_node_but_a_copy_does_not(tmp_path):
-    """The node of the original may still run, so no other node may say that it has left."""
+def test_metadata_survives_a_restart_and_a_copy_is_recognized(tmp_path):
+    def restart(name, id):
+        _, writer = start_writer(tmp_path / name)
+        writer.set_metadata({"node": id})
+        assert writer.stop(DEADLINE_S)
+        return writer.metadata, writer.is_copy
 
-    def replace_node(name, id):
-        with contextlib.closing(DataFile(str(tmp_path / name), "test")) as file:
-            return file.replace_node(id)
-
-    assert replace_node("original", "1") == ""
-    assert replace_node("original", "2") == "1"
+    assert restart("original", "1") == ({}, False)
+    assert restart("original", "2") == ({"node": "1"}, False)
     shutil.copy(tmp_path / "original", tmp_path / "copy")
-    assert replace_node("copy", "3") == ""
-    assert replace_node("copy", "4") == "3"
+    assert restart("copy", "3") == ({"node": "2"}, True)
+    assert restart("copy", "4") == ({"node": "3"}, False)
 
 
-def test_a_store_stops_at_once_after_its_node_has_discarded_its_history(tmp_path):
-    """The file has more than the memory then."""
-    counter, store = start_store(tmp_path / "data")
-    assert counter.renew_if_cloned({counter.replica: 99})
-    assert store.stop(DEADLINE_S)
+def test_abandoned_replica_is_replaced_in_the_file(tmp_path):
+    store, writer = start_writer(tmp_path / "data")
+    clone = CounterStore(new_replica=lambda: store.replica)
+    clone.increment_many({"a": 1, "b": 1}, NOW)
+    assert store.is_forked(clone.vector())
+    store.abandon_replica()
+    send_changes(clone, store)
+    assert writer.stop(DEADLINE_S)
+    assert load(tmp_path / "data").values() == {"a": 1, "b": 1}

@@ -1,0 +1,94 @@
+"""The log of cancellations, from which peers and the data file read only what is new."""
+
+import hashlib
+import marshal
+import math
+from array import array
+from bisect import bisect_left, bisect_right
+
+from .changes import Cancellation
+from .containers import ExpiryQueue, HashIndex
+from .identifiers import Dot
+from .windows import expiry_time
+
+
+class CancellationLog:
+    """A set of cancellations in the order this process learned of them. Not thread-safe.
+
+    A cancellation lives as long as any counter in its batch, because an old data file can
+    bring the duplicate back at any time.
+
+    Attributes:
+        end: The position of the latest addition. Positions start at 1 and are never reused.
+        digest: A 64-bit hash of the set that does not depend on the order.
+    """
+
+    def __init__(self) -> None:
+        self.end = 0
+        self.digest = 0
+        self._packed: list[bytes] = []  # serialized, which takes a quarter of the memory
+        self._positions = array("q")  # parallel to _packed
+        self._by_cancelled_dot = HashIndex()
+        self._expiring: ExpiryQueue[int] = ExpiryQueue()  # of positions
+
+    def __len__(self) -> int:
+        return len(self._packed)
+
+    def add(self, cancellation: Cancellation) -> bool:
+        """Append a cancellation unless it is already present. Return whether it was new."""
+        if cancellation.kept in self._kept_instead_of(cancellation.cancelled):
+            return False
+        packed = marshal.dumps(tuple(cancellation))
+        self.end += 1
+        self.digest ^= _hash(cancellation)
+        self._packed.append(packed)
+        self._positions.append(self.end)
+        self._by_cancelled_dot.add(cancellation.cancelled, packed)
+        expires_at = max(expiry_time(counter) for counter, _ in cancellation.batch)
+        if expires_at < math.inf:
+            self._expiring.add(expires_at, self.end)
+        return True
+
+    def implies(self, cancellation: Cancellation) -> bool:
+        """Return whether a logged cancellation takes effect wherever this one would."""
+        replica, sequence = cancellation.kept
+        kept = self._kept_instead_of(cancellation.cancelled)
+        return any(other == replica and earlier <= sequence for other, earlier in kept)
+
+    def after(self, position: int, limit: float = math.inf) -> tuple[list[Cancellation], int]:
+        """Return the cancellations after `position`, and the position to continue from.
+
+        The page ends once its batches add up to `limit` counters.
+        """
+        page: list[Cancellation] = []
+        for index in range(bisect_right(self._positions, position), len(self._packed)):
+            if limit <= 0:
+                return page, self._positions[index] - 1
+            page.append(_unpack(self._packed[index]))
+            limit -= len(page[-1].batch)
+        return page, self.end
+
+    def expire(self, horizon: float, limit: int) -> list[Cancellation]:
+        """Remove and return up to `limit` cancellations whose windows have all expired."""
+        expired = []
+        for position in self._expiring.pop_due(horizon, limit):
+            index = bisect_left(self._positions, position)
+            del self._positions[index]
+            packed = self._packed.pop(index)
+            cancellation = _unpack(packed)
+            self._by_cancelled_dot.remove(cancellation.cancelled, packed)
+            self.digest ^= _hash(cancellation)
+            expired.append(cancellation)
+        return expired
+
+    def _kept_instead_of(self, dot: Dot) -> list[Dot]:
+        candidates = map(_unpack, self._by_cancelled_dot.candidates(dot))
+        return [candidate.kept for candidate in candidates if candidate.cancelled == dot]
+
+
+def _unpack(packed: bytes) -> Cancellation:
+    return Cancellation._make(marshal.loads(packed))
+
+
+def _hash(cancellation: Cancellation) -> int:
+    return int.from_bytes(hashlib.sha256(cancellation.name.encode()).digest()[:8], "big")

@@ -1,0 +1,90 @@
+"""Data structures that stay small and fast with millions of items. None is thread-safe."""
+
+import heapq
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Hashable, Iterator
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+
+MAX_CHUNK = 1024
+
+
+class SortedNames:
+    """A sorted set of strings, split into chunks so that an insertion moves little memory."""
+
+    def __init__(self) -> None:
+        self._chunks: list[list[str]] = [[]]
+        self._starts = [""]  # the lower bound of each chunk
+
+    def add(self, name: str) -> None:
+        """Insert a name that is not in the set."""
+        index = bisect_right(self._starts, name) - 1
+        chunk = self._chunks[index]
+        insort(chunk, name)
+        if len(chunk) > MAX_CHUNK:
+            half = len(chunk) // 2
+            self._chunks[index : index + 1] = chunk[:half], chunk[half:]
+            self._starts.insert(index + 1, chunk[half])
+
+    def remove(self, name: str) -> None:
+        """Remove a name that is in the set."""
+        index = bisect_right(self._starts, name) - 1
+        chunk = self._chunks[index]
+        del chunk[bisect_left(chunk, name)]
+        if not chunk and index > 0:
+            del self._chunks[index], self._starts[index]
+
+    def starting_at(self, start: str) -> Iterator[str]:
+        """Yield the names from `start` onwards, in order."""
+        for chunk in self._chunks[bisect_right(self._starts, start) - 1 :]:
+            yield from chunk[bisect_left(chunk, start) :]
+
+
+class ExpiryQueue(Generic[T]):
+    """A priority queue for items that mostly share a few deadlines, as time windows do."""
+
+    def __init__(self) -> None:
+        self._deadlines: list[float] = []  # a heap
+        self._items: dict[float, list[T]] = {}
+
+    def add(self, deadline: float, item: T) -> None:
+        if deadline not in self._items:
+            self._items[deadline] = []
+            heapq.heappush(self._deadlines, deadline)
+        self._items[deadline].append(item)
+
+    def pop_due(self, now: float, limit: int) -> list[T]:
+        """Remove and return up to `limit` items whose deadline is `now` or earlier."""
+        due: list[T] = []
+        while self._deadlines and self._deadlines[0] <= now and len(due) < limit:
+            items = self._items[self._deadlines[0]]
+            due.append(items.pop())
+            if not items:
+                del self._items[heapq.heappop(self._deadlines)]
+        return due
+
+
+class HashIndex:
+    """A multimap to serialized items that saves memory by storing only the keys' hashes.
+
+    Hashes can collide, so callers must check the key inside each candidate.
+    """
+
+    def __init__(self) -> None:
+        # Nearly every bucket has one item, and wrapping it in a tuple would cost 48 bytes.
+        self._buckets: dict[int, bytes | tuple[bytes, ...]] = {}
+
+    def candidates(self, key: Hashable) -> tuple[bytes, ...]:
+        bucket = self._buckets.get(hash(key), ())
+        return (bucket,) if isinstance(bucket, bytes) else bucket
+
+    def add(self, key: Hashable, item: bytes) -> None:
+        others = self.candidates(key)
+        self._buckets[hash(key)] = (*others, item) if others else item
+
+    def remove(self, key: Hashable, item: bytes) -> None:
+        if others := tuple(other for other in self.candidates(key) if other != item):
+            self._buckets[hash(key)] = others
+        else:
+            del self._buckets[hash(key)]

@@ -1,0 +1,125 @@
+"""Invalid changes are rejected, and everything else is safe to store and forward."""
+
+import json
+import tempfile
+from pathlib import Path
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from counter.crdt.changes import MAX_AMOUNT, Cancellation, Delta, IdempotencyRecord, Reset
+from counter.crdt.encoding import decode_change, encode_change
+from counter.crdt.identifiers import MAX_SEQUENCE
+from counter.crdt.store import CounterStore
+from tests.helpers import NOW, list_values, load, save, send_changes
+
+A = "aaaaaaaa-0000-8000"
+B = "bbbbbbbb-0000-8000"
+DELTA = Delta(A, 0, 2, 2, entries={}, records=[], resets={})
+RECORD = IdempotencyRecord(A, 1, "key", NOW, NOW, (("a", 1),), is_reset=False)
+
+INVALID = {
+    "self-cancellation": Cancellation((A, 1), (A, 1), (("a", 1),)),
+    "oversized batch": Cancellation((B, 9999), (A, 1), (("a", 1),) * 1001),
+    "unordered entries": DELTA._replace(entries={"b": (2, 1), "a": (1, 1)}),
+    "unnamed reset": DELTA._replace(resets={"": Reset(1, {})}),
+    "unreachable total": DELTA._replace(entries={"a": (1, MAX_AMOUNT + 1)}),
+    "empty range": DELTA._replace(after=2),
+    "non-canonical window": DELTA._replace(entries={"w@60m:60/5": (1, 1)}),
+    "foreign record": DELTA._replace(records=[RECORD._replace(replica=B)]),
+    "surrogate in a key": DELTA._replace(records=[RECORD._replace(key="\ud800")]),
+    "malformed session": DELTA._replace(records=[RECORD._replace(number=1)]),
+}
+
+
+def to_json(change):
+    return json.loads(json.dumps(encode_change(change)))
+
+
+@pytest.mark.parametrize("change", INVALID.values(), ids=INVALID.keys())
+def test_invalid_change_is_rejected(change):
+    with pytest.raises(ValueError, match="invalid change"):
+        decode_change(to_json(change))
+
+
+NAMES = st.sampled_from(
+    ["a", "a", "1", "null", '"\\', "\U0001fae8", "w@1s:1/5", f"w@12mo:1000/{'9' * 15}"]
+)
+REPLICAS = st.sampled_from([A, B])
+SEQUENCES = st.sampled_from([2, 3, 4, 2**53 + 1, MAX_SEQUENCE])
+AMOUNTS = st.sampled_from([0, 1, -1, MAX_AMOUNT, -MAX_AMOUNT])
+TIMES = st.sampled_from([0, 5e-324, NOW, 1e12 - 1])
+KEYS = st.sampled_from([("k", 0), ("'", 0), (f"{'0' * 32}/{A}", 1), (f"{'0' * 32}/{A}", 2)])
+BATCHES = st.lists(st.tuples(NAMES, AMOUNTS), min_size=1, max_size=2)
+DOTS = st.tuples(REPLICAS, SEQUENCES)
+JUNK = st.one_of(
+    st.sampled_from([None, True, [], {}, [[]], "\0", "\ud800", 2**64, 10**400]),
+    st.integers(),
+    st.floats(),
+    st.text(),
+)
+
+
+@st.composite
+def deltas(draw, replica):
+    delta = Delta(replica, 0, MAX_SEQUENCE, MAX_SEQUENCE, {}, [], {})
+    names = draw(st.lists(NAMES, unique=True))
+    for sequence, name in zip(sorted(draw(st.sets(SEQUENCES))), names, strict=False):
+        if draw(st.booleans()):
+            delta.entries[name] = (sequence, sequence * draw(AMOUNTS))
+        if draw(st.booleans()):
+            baselines = draw(st.dictionaries(REPLICAS, st.tuples(SEQUENCES, AMOUNTS)))
+            delta.resets[name] = Reset(sequence, baselines, draw(AMOUNTS))
+        if draw(st.booleans()):
+            key, number = draw(KEYS)
+            times, batch = (draw(TIMES), draw(TIMES)), draw(BATCHES)
+            is_reset = len(batch) == 1 and draw(st.booleans())
+            delta.records.append((replica, sequence, key, *times, batch, is_reset, number))
+    return delta
+
+
+def corrupt(draw, value):
+    """Replace one field or object key, at any depth, with arbitrary JSON."""
+    if not isinstance(value, list | dict) or not value or draw(st.integers(0, 9)) == 9:
+        return draw(JUNK)
+    key = draw(st.sampled_from(list(value) if isinstance(value, dict) else range(len(value))))
+    if isinstance(value, dict) and draw(st.booleans()):
+        value[draw(st.text())] = value.pop(key)
+    else:
+        value[key] = corrupt(draw, value[key])
+    return value
+
+
+@st.composite
+def peer_input(draw):
+    cancellations = draw(st.lists(st.builds(Cancellation, DOTS, DOTS, BATCHES), max_size=1))
+    changes = [to_json(each) for each in (*cancellations, draw(deltas(A)), draw(deltas(B)))]
+    return [corrupt(draw, each) if draw(st.booleans()) else each for each in changes]
+
+
+@pytest.mark.parametrize("examples", [50, pytest.param(3000, marks=pytest.mark.heavy)])
+def test_accepted_changes_survive_a_file_and_another_peer(examples):
+    @settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck))
+    @given(peer_input())
+    def round_trip(messages):
+        store, peer = CounterStore(), CounterStore()
+        for fields in messages:
+            try:
+                change = decode_change(fields)
+            except ValueError:
+                continue
+            store.merge(change)
+        with tempfile.TemporaryDirectory() as folder:
+            save(Path(folder, "data"), store)
+            send_changes(load(Path(folder, "data")), peer, limit=1)
+        assert peer.vector() == store.vector()
+        assert peer.values() == store.values()
+
+        store.reset("a", 1, NOW)
+        send_changes(store, peer)
+        for node in (store, peer):
+            node.expire(1e13, node.vector())
+        assert list_values(peer) == list_values(store)
+
+    round_trip()

@@ -1,0 +1,159 @@
+"""Retries count once, under ordinary keys and in sessions."""
+
+import tracemalloc
+import uuid
+
+import pytest
+
+from counter.crdt.errors import KeyReused, StaleSession, TooManyKeys
+from counter.crdt.identifiers import SessionKey
+from counter.crdt.store import Bounds, CounterStore
+from tests.crdt.test_store import HOUR, SECOND_REPLICA, create_pair, sync
+from tests.helpers import ALL, NOW, list_values, send_changes
+
+
+def session_key(number):
+    """Return a key whose home is the second store of a pair, which has the larger dots."""
+    return SessionKey(f"{'a' * 32}/{SECOND_REPLICA}", number)
+
+
+def test_replay_ignores_bounds():
+    store = CounterStore()
+    for _ in range(2):
+        assert store.increment("a", 10, NOW, "key", Bounds(maximum=10)).values == {"a": 10}
+
+
+def test_smaller_dot_wins_when_two_nodes_count_a_request():
+    store, peer = create_pair()
+    smaller = store.increment_many({"a": 1, "b": 2}, NOW, "key").dot
+    peer.increment_many({"a": 1, "b": 2}, NOW, "key")
+    sync(store, peer)
+    third = CounterStore()
+    send_changes(store, third, limit=1)
+    for node in (store, peer, third):
+        assert list_values(node) == {"a": 1, "b": 2}
+        assert node.increment_many({"a": 1, "b": 2}, NOW, "key").dot == smaller
+
+
+def test_different_requests_accepted_under_one_key_both_count():
+    store, peer = create_pair()
+    order = store.increment("orders", 1, NOW, "key").dot
+    revenue = peer.increment("revenue", 50, NOW, "key").dot
+    sync(store, peer)
+    for node in (store, peer):
+        assert node.increment("orders", 1, NOW, "key").dot == order
+        assert node.increment("revenue", 50, NOW, "key").dot == revenue
+        assert list_values(node) == {"orders": 1, "revenue": 50}
+
+
+def test_key_keeps_the_window_of_the_node_that_counted_it():
+    store, peer = CounterStore(key_window_s=10), CounterStore(key_window_s=HOUR)
+    for now in (NOW, NOW + 20):
+        store.increment("a", 1, now, "key")
+        send_changes(store, peer)
+    assert store.value("a", NOW) == peer.value("a", NOW) == 2
+    assert peer.increment("a", 1, NOW + 30, "key").is_replay
+    assert not peer.increment("a", 1, NOW + 31, "key").is_replay
+
+
+def test_batch_may_spell_one_counter_in_two_ways():
+    store, peer = create_pair()
+    for node in (store, peer):
+        node.increment_many({"v@60m": 1, "v@1h": 2}, NOW, "key")
+    sync(store, peer)
+    assert store.increment_many({"v@1h": 2, "v@60m": 1}, NOW, "key").values["v@1h"] == 3
+    with pytest.raises(KeyReused):
+        store.increment_many({"v@60m": 2, "v@1h": 2}, NOW, "key")
+
+
+def test_full_table_rejects_keys_until_old_ones_expire():
+    store = CounterStore(max_keys=3)
+    store.increment_many({"a": 1, "b": 1}, NOW, "first")
+    with pytest.raises(TooManyKeys):
+        store.increment_many({"a": 1, "b": 1}, NOW + HOUR, "second")
+    store.increment("a", 1, NOW + HOUR, "third")
+    assert store.sizes()["idempotency_keys"] == 3
+    store.increment_many({"a": 1, "b": 1}, NOW + HOUR + 1, "second")
+    assert store.value("a", NOW) == 3
+
+
+@pytest.mark.parametrize("key", ["key", session_key(1)])
+def test_record_expires_after_two_windows_once_all_peers_have_it(key):
+    for store in create_pair():
+        store.increment("a", 1, NOW, key)
+        store.expire(NOW + 2 * HOUR + 1, {})
+        store.expire(NOW + 2 * HOUR - 1, store.vector())
+        assert store.increment("a", 1, NOW, key).is_replay
+        store.expire(NOW + 2 * HOUR + 1, store.vector())
+        assert not store.increment("a", 1, NOW, key).is_replay
+
+
+def test_record_from_the_future_does_not_block_expiry():
+    store = CounterStore()
+    store.increment("a", 1, NOW + 1000 * HOUR, "future")
+    for now in (NOW, NOW + 3 * HOUR):
+        store.increment("a", 1, now, "present")
+        store.expire(now + 3 * HOUR, store.vector())
+        assert store.sizes()["idempotency_keys"] == 1
+
+
+def test_key_takes_less_than_300_bytes():
+    store = CounterStore()
+    tracemalloc.start()
+    for _ in range(5000):
+        store.increment("shop/orders", 1, NOW, str(uuid.uuid4()))
+    size, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert size / 5000 < 300
+
+
+def test_session_needs_one_record_on_every_node():
+    peer, home = create_pair(max_keys=1)
+    for number in range(1, 11):
+        dot = home.increment("a", 1, NOW, session_key(number)).dot
+        send_changes(home, peer)
+    for node in (home, peer):
+        assert node.increment("a", 1, NOW, session_key(10)).dot == dot
+        with pytest.raises(StaleSession):
+            node.increment("a", 1, NOW, session_key(9))
+        with pytest.raises(KeyReused):
+            node.increment("a", 2, NOW, session_key(10))
+        assert node.value("a", NOW) == 10
+        assert node.sizes()["idempotency_keys"] == 1
+
+
+@pytest.mark.parametrize("requests", [1, 3])
+def test_home_cancels_what_a_session_also_counted_elsewhere(requests):
+    peer, home = create_pair()
+    peer.increment("a", 1, NOW, session_key(1))
+    for number in range(1, requests + 1):
+        dot = home.increment("a", 1, NOW, session_key(number)).dot
+    sync(home, peer)
+    for node in (home, peer):
+        replay = node.increment("a", 1, NOW, session_key(requests))
+        assert (replay.dot, replay.values) == (dot, {"a": requests})
+
+    home.increment("a", 1, NOW, session_key(requests + 1))
+    joiner = CounterStore()
+    send_changes(home, joiner)
+    assert joiner.sizes()["cancellations"] == 1
+
+
+def test_cancellations_expire_with_their_windows_and_positions_stay_valid():
+    store, peer = create_pair()
+    for node in (store, peer):
+        node.increment("w@1s:1", 1, NOW, "windowed")
+        node.increment_many({"w@1s:1": 1, "a": 1}, NOW, "mixed")
+    sync(store, peer)
+    [_], position = store.cancellations_after(0, limit=1)
+    rest = store.cancellations_after(position, ALL)
+
+    store.expire(NOW + 3 * HOUR, store.vector())
+    assert (
+        store.cancellations_after(position, ALL) == store.cancellations_after(0, ALL) == rest
+    )
+    joiner = CounterStore()
+    send_changes(store, joiner)
+    assert joiner.values() == {"a": 1}
+    digests = [node.cancellation_log()[1] for node in (joiner, store, peer)]
+    assert digests[0] == digests[1] != digests[2]
