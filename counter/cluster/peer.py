@@ -5,6 +5,8 @@ from math import inf
 
 from counter.protocol.messages import Member, State
 
+ACTIVE_STATES = (State.ALIVE, State.SUSPECT)
+
 
 @dataclass(slots=True, eq=False)
 class Peer:
@@ -26,12 +28,17 @@ class Peer:
     @property
     def is_active(self) -> bool:
         """Whether the peer is alive or suspect, and so takes part in replication."""
-        return self.state <= State.SUSPECT
+        return self.state in ACTIVE_STATES
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether this node's last heartbeat to the peer failed."""
+        return self.failing_since < inf
 
     @property
     def is_reachable(self) -> bool:
-        """Whether the peer is active and this node's last heartbeat to it did not fail."""
-        return self.state <= State.SUSPECT and self.failing_since == inf
+        """Whether the peer is active and not failing."""
+        return self.state in ACTIVE_STATES and self.failing_since == inf
 
     @property
     def was_heard(self) -> bool:

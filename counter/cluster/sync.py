@@ -3,12 +3,12 @@
 import hashlib
 import threading
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from math import inf
 from random import Random
 
-from counter.cluster.vectors import covers
+from counter.cluster.vectors import covers, exceeding
 from counter.crdt.changes import Delta, VersionVector
 from counter.crdt.identifiers import Replica
 from counter.crdt.snapshot import Snapshot
@@ -18,6 +18,7 @@ from counter.protocol.messages import Ack, Page, Phase, PullResponse
 MAX_PAGE_ITEMS = 1_500  # keeps a page below MAX_MESSAGE_BYTES
 CLAIM_TIMEOUT_S = 5.0
 RECENT_STAMPS = 4
+NO_ACK = Ack({}, {}, [], log_position=0, log_digest="", stamp=0, phase=Phase.JOINING)
 
 
 def digest_counts(vector: VersionVector, log_digest: str) -> str:
@@ -153,8 +154,8 @@ class SyncState:
         self.needs_pull = True
         self.pull_goal: PullGoal | None = None  # set while a pull is incomplete
         self.pulled_at = -inf  # this node has everything that the peer had at that time
-        self.push_from: Ack | None = None  # unknown until the first pull
-        self.push_goal: VersionVector = {}  # what to push besides this node's own increments
+        self.push_cursor = NO_ACK  # where the next push starts; the first pull sets it
+        self._push_goal: VersionVector = {}  # how far pushing has to get
         self.next_push_at = -inf
 
         self._lock = threading.Lock()  # guards writes to the attributes below
@@ -167,6 +168,31 @@ class SyncState:
         self._log_position = 0
         self._stamp_applied = 0
         self._stamps_sent = stamps.extend([])
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the peer has yet to respond to a pull."""
+        return self.push_cursor is NO_ACK
+
+    @property
+    def has_pulled(self) -> bool:
+        """Whether a pull from the peer has ever completed."""
+        return self.pulled_at > -inf
+
+    def plan_push(self, own: VersionVector) -> VersionVector:
+        """Return what remains to be pushed, as {replica: sequence to reach}.
+
+        That is this node's `own` increments plus whatever the peer lacked at the last pull.
+        """
+        self._push_goal = exceeding({**self._push_goal, **own}, self.push_cursor.vector)
+        return self._push_goal
+
+    def advance_push(self, ack: Ack) -> bool:
+        """Move the cursor past an acknowledged push, and return whether it moved."""
+        previous = self.push_cursor
+        # The ack of a push lists only the replicas that were pushed.
+        self.push_cursor = replace(ack, vector=previous.vector | ack.vector)
+        return self.push_cursor != previous
 
     def next_page(self, direction: Direction, ack: Ack, replicas: Iterable[Replica]) -> Page:
         """Return the cancellations and the deltas of `replicas` that follow the ack."""
@@ -230,7 +256,9 @@ class SyncState:
             acked = dict(self.acked)
             for replica, sequence in ack.vector.items():
                 acked[replica] = max(sequence, acked.get(replica, 0))
-            self.acked, self.acked_at, self.phase = acked, now, ack.phase
+            self.acked, self.acked_at = acked, now
+            if self.phase is not Phase.STOPPING:
+                self.phase = ack.phase
 
     def record_comparison(self, ours: Ack, theirs: Ack) -> None:
         """Note whether the two acks of a pull describe identical counts."""
@@ -238,11 +266,11 @@ class SyncState:
             with self._lock:
                 self.agreed_digest = digest_counts(ours.vector, ours.log_digest)
 
-    def record_pull(self, response: PullResponse, sent_at: float) -> None:
-        """Advance the current pull after its page has been applied, and plan the next push."""
+    def advance_pull(self, response: PullResponse, sent_at: float) -> bool:
+        """Account for a pulled page after applying it. Return whether the pull is complete."""
         ours, theirs = self._store.vector(), response.ack.vector
         goal = self.pull_goal or PullGoal(theirs, sent_at)
-        if self.push_from and not covers(theirs, self.push_from.vector):
+        if not covers(theirs, self.push_cursor.vector):
             # The peer has less than before, so its VM was restored from a snapshot.
             goal = PullGoal(theirs, sent_at)
             with self._lock:
@@ -251,7 +279,8 @@ class SyncState:
             self.pull_goal, self.pulled_at = None, goal.started_at
         else:
             self.pull_goal = goal
-        self.push_from, self.push_goal = response.ack, ours
+        self.push_cursor, self._push_goal = response.ack, ours
+        return self.pull_goal is None
 
     def release_snapshots(self) -> None:
         """Free the memory held for unfinished transfers."""

@@ -76,7 +76,8 @@ class WorkerPool:
             self._has_work.notify_all()
         deadline = self._clock() + JOIN_TIMEOUT_S
         for thread in self._threads:
-            thread.join(max(0.0, deadline - self._clock()))
+            if thread.is_alive():  # start() may have run out of threads
+                thread.join(max(0.0, deadline - self._clock()))
 
     def _work(self) -> None:
         while (key := self._take()) is not None:
@@ -123,7 +124,8 @@ class Sweeper:
     def stop(self) -> None:
         """Let the current sweep finish and join the thread."""
         self._stopped.set()
-        self._thread.join()
+        if self._thread.is_alive():
+            self._thread.join()
 
     def _run(self) -> None:
         while not self._stopped.wait(self._interval_s):

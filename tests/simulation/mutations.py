@@ -84,7 +84,11 @@ BREAKS = {
     "a key is remembered until all known peers hold its dot": Break(
         COUNTER, "_key_window_s, confirmed)", "_key_window_s, self._state.vector)"
     ),
-    "no key expires while a peer is dead": Break(REPLICATION, "{} if dead else ", ""),
+    "no key expires while a peer is dead": Break(
+        REPLICATION,
+        ", acked_by_all)",
+        ", intersect(self._store.vector(), self._acks_of(self._membership.active())))",
+    ),
     "a restart remembers missing peers": Break(
         RESTART, "[predecessor, *missing]", "[predecessor]"
     ),
@@ -120,7 +124,7 @@ BREAKS = {
     ),
     # 7. Increments are safe only once a peer says so.
     "a push is acknowledged when the peer responds, not when it is sent": Break(
-        REPLICATION, "state.push_goal = unacked", "state.acked = state.push_goal = unacked"
+        REPLICATION, "unacked = state.plan_push(", "state.acked = unacked = state.plan_push("
     ),
     "a stopping node looks for its seeds": Break(
         REPLICATION, "self._membership.probe_missing(step_s())", "pass"

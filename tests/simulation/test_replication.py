@@ -162,6 +162,32 @@ def test_a_stopping_node_waits_for_dead_peers(network, trio, outage_s, unreplica
     assert trio[0].unreplicated == unreplicated
 
 
+def test_a_stopping_node_warns_if_only_dead_peers_have_its_increments(network, trio, caplog):
+    fill(trio[0], 7)
+    network.run(1)
+    network.kill("h2:1")
+    network.kill("h3:1")
+    network.shut_down("h1:1")
+    assert "only lost or stopping peers have: count=7" in caplog.text
+
+
+def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, trio):
+    def read():
+        outcome = reader.replicator.pull_from_all(9, ignore_dead=False)
+        results.append((outcome.timed_out, count(reader)))
+
+    reader, other, leaving = trio
+    results = []
+    other.membership.on_heartbeat = reader.membership.on_heartbeat = lambda *_: None
+    network.cut_links |= {("h1:1", "h3:1"), ("h3:1", "h1:1")}
+    leaving.counter.increment("a", 1, leaving.now())
+    leaving.paused_until = network.now + 0.2
+    network.spawn(reader, read)
+    network.shut_down("h3:1")
+    network.run(9)
+    assert results == [([], 1)]
+
+
 # VM snapshots.
 
 
@@ -175,7 +201,7 @@ def clone(network, original):
     copy.membership.restore(original.membership.members())
     copy.replicator._stamps._latest = original.replicator._stamps._latest
     for peer_id, state in original.replicator._states.items():
-        for name in ("needs_pull", "push_from", "acked", "agreed_digest", "_stamps_sent"):
+        for name in ("needs_pull", "push_cursor", "acked", "agreed_digest", "_stamps_sent"):
             setattr(copy.replicator._state_of(peer_id), name, getattr(state, name))
     copy.paused_until = network.now + 2
     return copy
