@@ -207,24 +207,36 @@ def clone(network, original):
     return copy
 
 
-@pytest.mark.parametrize("size", [5, 20, 50])
-def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, trio, size):
-    trio[0].increment()
+def restore_snapshot(network, original):
+    """Roll the node at h1:1 back by 20 increments, and return the restored node."""
+    original.increment()
     network.run(3)
-    copy = clone(network, trio[0])
-    fill(trio[0], 20)
+    copy = clone(network, original)
+    fill(original, 20)
     network.run(1.99)
     del network.nodes["copy:1"]
     network.kill("h1:1")
     network.nodes["h1:1"] = copy
     network.heal()
+    return copy
 
+
+@pytest.mark.parametrize("size", [5, 20, 50])
+def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, trio, size):
+    copy = restore_snapshot(network, trio[0])
     batch = {f"new{number}": 1 for number in range(size)}
     assert wait_for_acks(copy, copy.counter.increment_many(batch, copy.now()), nodes=2) == 0
     assert network.run(20, network.is_healthy) < 20
     assert copy.id != trio[0].id
     assert all(node.counter.values() == trio[0].counter.values() for node in network.alive())
     assert wait_for_acks(copy, copy.counter.increment("a", 1, copy.now()), nodes=3) == 3
+
+
+def test_a_restored_snapshot_that_shuts_down_does_not_pass_on_its_fork(network, trio):
+    copy = restore_snapshot(network, trio[0])
+    copy.counter.increment_many({f"new{number}": 1 for number in range(50)}, copy.now())
+    network.shut_down("h1:1")
+    assert trio[1].counter.values() == trio[0].counter.values()
 
 
 def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
