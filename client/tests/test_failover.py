@@ -275,7 +275,6 @@ def test_session_continues_only_without_doubt(script, connect, one_round, action
     assert node.keys[2].startswith(f"{session}/{home}/2/") == continues
 
 
-@pytest.mark.xfail(reason="the server does not support sessions yet")
 def test_sessions_keep_the_key_table_small(connect):
     with run_node("--max-idempotency-keys", "10") as url:
         counters = connect(url)

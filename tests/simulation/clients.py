@@ -78,6 +78,9 @@ class Clients:
         in_use = {request.key for request in self._keyed if request.sent_at > cutoff}
         if free := [key for key in KEYS if key not in in_use]:
             request = self._new_request(self._random.choice(free))
+            expired = [old for old in self._keyed if old.key == request.key][:-1]
+            if expired:  # the same operation again, which must now count as a new request
+                request.amounts, request.is_reset = expired[0].amounts, expired[0].is_reset
             self._send(request)
             if self._random.random() < 0.2:
                 conflicting = self._new_request(request.key)

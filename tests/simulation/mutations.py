@@ -17,8 +17,10 @@ SCHEDULES = "300"  # of which at least one must notice a broken rule
 
 CLOCKS = "counter/cluster/clocks.py"
 JOINING = "counter/cluster/joining.py"
-COUNTER = "counter/crdt/store.py"
-KEYS = "counter/crdt/keys.py"
+STORE = "counter/crdt/store.py"
+KEYS = "counter/crdt/idempotency.py"
+CLIENTS = "tests/simulation/clients.py"
+CANCELLATIONS = "counter/crdt/cancellations.py"
 RESTART = "counter/cluster/restart.py"
 PEERS = "peers.py"
 REPLICATION = "replication.py"
@@ -34,55 +36,72 @@ class Break(NamedTuple):
 
 # {a rule: how to break it}.  The names of the groups are those in docs/architecture.md.
 BREAKS = {
-    # 1. A node holds an exact prefix of every history.
-    "a delta that begins after the end of the held history is refused": Break(
-        STATE, "page.after <= held:", "page.after <= held or page.page_end == page.through:"
+    # 1. A node applies a gapless prefix of every replica.
+    "a delta that would leave a gap is ignored": Break(
+        STATE,
+        "page.after <= applied:",
+        "page.after <= applied or page.page_end == page.through:",
     ),
     "the pages of a delta are applied together": Break(
-        STATE,
-        "        if whole.page_end < whole.through:\n",
-        "        whole = whole._replace(through=whole.page_end)\n        if False:\n",
+        STATE, "= page.page_end, page.through", "= page.page_end, page.page_end"
     ),
-    # 2. Within a history, the greater sequence wins.
-    "the entry with the greater sequence wins, even if its total is smaller": Break(
+    # 2. Within a replica, the later entry wins.
+    "the later entry wins even if its total is smaller": Break(
         STATE,
-        "old = count_since(baseline, history.entries.pop(name, NO_ENTRY))",
-        "old_entry = history.entries.pop(name, NO_ENTRY)\n"
-        "                old = count_since(baseline, old_entry)\n"
-        "                entry = (entry[0], max(entry[1], old_entry[1]))",
+        "state.entries[name] = entry",
+        "state.entries[name] = entry = (entry[0], max(entry[1], previous[1]))",
     ),
     # 3. A replica has one writer.
-    "a node never counts again after handing its replica over": Break(
-        COUNTER,
-        "            self._is_stopped = True\n",
-        "            if self.replica in self._state.vector:\n"
-        "                self._spares[self.replica] = self._state.vector[self.replica]\n"
-        "            return\n",
+    "a node stops writing to a replica that it has released": Break(
+        STORE, "self.replica = None\n            for callback", "for callback"
     ),
-    "a replica is handed over to only one node": Break(
-        COUNTER, "self._spares = {}\n                return", "return"
+    "a replica is handed off to only one node": Break(
+        STORE, "del self._released[replica]", "pass"
     ),
-    "only a node that holds a whole history may continue it": Break(
-        COUNTER, "if self._state.vector.get(replica, 0) == through:", "if True:"
+    "a stopping node releases its replicas only once": Break(
+        STORE, "= self._released, {}", "= self._released, self._released"
     ),
-    "a node does not continue a history only because it holds it, such as from a file": Break(
-        COUNTER, "self._take_spare_locked() or", "next(iter(self._state.vector), None) or"
+    "only a node that has applied all of a replica may continue it": Break(
+        STORE, "if self._state.vector.get(replica, 0) == through:", "if True:"
     ),
-    # 4. One key, two dots: the smaller one stays.
-    "of two uses of a key the smaller dot is kept, not the first to arrive": Break(
-        KEYS, "sorted((use, other))", "(other, use)"
+    "a node does not continue a replica that it merely found in a file": Break(
+        STORE, "self._take_released() or", "next(iter(self._state.vector), None) or"
     ),
-    "a cancellation has no effect before both dots are held": Break(
+    # 4. Every node keeps the same copy of a duplicated request.
+    "the smaller dot is kept, not the first to arrive": Break(
+        KEYS, "sorted((record, other))", "(other, record)"
+    ),
+    "a cancellation waits until both dots are applied": Break(
         STATE, "(cancellation.cancelled, cancellation.kept)", "(cancellation.cancelled,)"
     ),
-    "two uses of a key within one window are the same request": Break(
-        KEYS, "now <= use.expires_at", "now + 75 <= use.expires_at"
+    "a cancellation outlives every counter in its batch": Break(
+        CANCELLATIONS, "max(expiry_time", "min(expiry_time"
     ),
-    "two uses of a key that are further apart are two requests": Break(
-        KEYS, "return one.accepted_at <= other.expires_at and", "return True or"
+    "a key that is repeated within the window is a retry": Break(
+        KEYS, "now <= other.expires_at", "now + 75 <= other.expires_at"
     ),
-    "a key is remembered until all known peers hold its dot": Break(
-        COUNTER, "_key_window_s, confirmed)", "_key_window_s, self._state.vector)"
+    "a key that is repeated after the window is a new request": Break(
+        KEYS, "_overlap(record, other) and ", ""
+    ),
+    "different requests under one key both count": Break(
+        KEYS, " and _same_operation(record, other)", ""
+    ),
+    "a session continues only after a response from its home": Break(
+        CLIENTS, "if key and (dot is None or request.is_home(dot)):", "if key:"
+    ),
+    "the home's copy of a session's request is kept": Break(
+        KEYS,
+        "Cancellation(failover.dot, home.dot, failover.batch)",
+        "Cancellation(home.dot, failover.dot, home.batch)"
+        " if failover.number == home.number and failover < home"
+        " else Cancellation(failover.dot, home.dot, failover.batch)",
+    ),
+    "a home record cancels lower numbers that were counted elsewhere": Break(
+        KEYS, "failover.number < home.number or", "failover.number == home.number and"
+    ),
+    "a stale session number is rejected": Break(KEYS, "raise StaleSession", "pass"),
+    "a record is kept until all peers have applied it": Break(
+        STORE, "record_horizon, acked,", "record_horizon, state.vector,"
     ),
     "no key expires while a peer is dead": Break(
         REPLICATION,
@@ -110,17 +129,29 @@ BREAKS = {
         CLOCKS, "min(self._offset, horizon - monotonic())", "self._offset"
     ),
     "a window is removed only a margin after its end": Break(
-        COUNTER, "now - MARGIN_S", "now + 20"
+        STORE, "horizon - MAX_CLOCK_SKEW_S", "horizon + 20"
     ),
-    # 6. A reset remembers what it has seen.
-    "the baseline of a reset may be ahead of the history that a node holds": Break(
-        STATE, "    if entry[0] <= baseline[0]:\n        return 0\n", ""
+    # 6. A reset erases exactly what it has seen.
+    "a baseline may be ahead of what a node has applied": Break(
+        STATE, " if entry[0] > baseline[0] else 0", ""
     ),
-    "a baseline has the end of the held history, not the counter's latest increment": Break(
-        STATE, "(self.vector[other], total)", "history.entries[name]"
+    "a baseline covers the whole batch of a counter's last increment": Break(
+        STATE, "(self.vector[other], total)", "(sequence, total)"
     ),
-    "a reset does not erase increments that are cancelled already": Break(
-        STATE, "if old[0] < sequence <= new[0]:", "if False:"
+    "a reset does not subtract cancelled increments again": Break(
+        STATE, "erased -= cancelled.pop(sequence)", "pass"
+    ),
+    "a reset repeats the baselines that a peer may lack": Break(
+        STATE, "erased_at > stable.get(eraser, 0)", "False"
+    ),
+    "a reset keeps the baselines of the one it replaces": Break(
+        STATE, "replaced.unpack().baselines if replaced else {}", "{}"
+    ),
+    "only one value of concurrent resets counts": Break(
+        STATE, "_overridden(before) - _overridden(after)", "0"
+    ),
+    "a cancelled reset does not compete with the others": Break(
+        STATE, " and not is_cancelled", ""
     ),
     # 7. Increments are safe only once a peer says so.
     "a push is acknowledged when the peer responds, not when it is sent": Break(

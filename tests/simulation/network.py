@@ -20,8 +20,9 @@ from counter.cluster.clocks import MAX_SKEW_S, ClusterClock
 from counter.cluster.joining import Readiness, Seeds
 from counter.cluster.restart import RestartState
 from counter.crdt.changes import Change
-from counter.crdt.identifiers import Dot, new_replica
+from counter.crdt.identifiers import MAX_SEQUENCE, Dot, new_replica
 from counter.crdt.store import CounterStore
+from counter.crdt.windows import expiry_time
 from counter.protocol.channel import CONNECT_TIMEOUT_S, RetryPolicy
 from counter.protocol.codec import decode, encode
 from counter.protocol.errors import PeerDown, PeerError
@@ -296,8 +297,13 @@ class Network(Scheduler):
     def counts_agree(self) -> bool:
         """Return whether all nodes have the same increments and cancellations."""
         stores = [node.counter for node in self.alive()]
-        first, *others = [(store.vector(), store.cancellation_log()[1]) for store in stores]
-        return all(other == first for other in others)
+        if any(store.vector() != stores[0].vector() for store in stores):
+            return False
+        # A node whose expiry horizon lags still has cancellations for unreadable windows.
+        logs = [set(store.cancellations_after(0, MAX_SEQUENCE)[0]) for store in stores]
+        disputed = set.union(*logs) - set.intersection(*logs)
+        now = self.true_time()
+        return all(expiry_time(name) <= now for each in disputed for name, _ in each.batch)
 
     def members_agree(self) -> bool:
         """Return whether every node's active peers are exactly the other running nodes."""
