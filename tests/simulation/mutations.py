@@ -53,7 +53,9 @@ BREAKS = {
     ),
     # 3. A replica has one writer.
     "a node stops writing to a replica that it has released": Break(
-        STORE, "self.replica = None\n            for callback", "for callback"
+        STORE,
+        "self.replica = None\n                released,",
+        "self._is_stopped = False\n                released,",
     ),
     "a replica is handed off to only one node": Break(
         STORE, "del self._released[replica]", "pass"
