@@ -96,10 +96,10 @@ function formatRate(perSecond) {
 function formatDuration(seconds) {
   const minutes = Math.floor(seconds / 60);
   const hours = Math.floor(minutes / 60);
-  if (minutes < 1) return `${Math.floor(seconds)} s`;
-  if (hours < 1) return `${minutes} min`;
-  if (hours < 24) return `${hours} h ${minutes % 60} min`;
-  return `${Math.floor(hours / 24)} d ${hours % 24} h`;
+  if (minutes < 1) return `${Math.floor(seconds)}\u00a0s`;
+  if (hours < 1) return `${minutes}\u00a0min`;
+  if (hours < 24) return `${hours}\u00a0h ${minutes % 60}\u00a0min`;
+  return `${Math.floor(hours / 24)}\u00a0d ${hours % 24}\u00a0h`;
 }
 
 const formatClock = time => new Date(time).toLocaleTimeString("en-GB", {timeStyle: "short"});
