@@ -1,4 +1,4 @@
-"""Nodes as programs: signals, exit statuses and crashes."""
+"""Nodes as real processes: signals, exit statuses and crashes."""
 
 import json
 import os
@@ -11,8 +11,8 @@ from counter.storage.datafile import lock_data_file
 from tests.helpers import DEADLINE_S, PROGRAM, get_problem, wait_until, write_private
 
 
-def test_three_nodes_count_together_although_one_crashes_and_one_stops(node, start_process):
-    """Each node knows only the one before it when it starts."""
+def test_cluster_survives_a_crash_and_a_shutdown(node, start_process):
+    """The seeds form a chain."""
     second = start_process("--peers", node.address)
     third = start_process("--peers", second.client.address, "--log-format", "json")
     clients = [node, second.client, third.client]
@@ -34,7 +34,7 @@ def test_three_nodes_count_together_although_one_crashes_and_one_stops(node, sta
     assert node.get("/count/visits?fresh=true").json()["count"] == 3
 
     third.client.post("/increment/visits")
-    third.send(signal.SIGHUP)  # which ends a node without files to read again
+    third.send(signal.SIGHUP)  # stops a node that has nothing to reload
     assert third.wait() == 0
     messages = [json.loads(line)["message"] for line in third.log.splitlines()]
     assert "stopping: signal=SIGHUP" in messages
@@ -42,9 +42,7 @@ def test_three_nodes_count_together_although_one_crashes_and_one_stops(node, sta
     wait_until(lambda: node.get("/peers").json()["peers"] == [])
 
 
-def test_a_durable_increment_survives_a_crash_of_all_nodes(
-    start_process, start_node, tmp_path
-):
+def test_durable_increment_survives_a_crash_of_all_nodes(start_process, start_node, tmp_path):
     process = start_process("--data", tmp_path / "data")
     assert process.client.post("/increment?durable=true&timeout=60").json()["durable"]
     process.kill()
@@ -52,7 +50,7 @@ def test_a_durable_increment_survives_a_crash_of_all_nodes(
 
 
 def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monkeypatch):
-    """The node tells when it has started.  At SIGHUP, it reads its files again."""
+    """The node reports start-up through sd_notify and reloads on SIGHUP."""
     tokens = tmp_path / "tokens"
     write_private(tokens, "read old")
     path = str(tmp_path / "socket")
@@ -75,7 +73,7 @@ def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monke
     assert node.wait() == 0
 
 
-def test_a_second_signal_ends_a_node_that_still_waits_for_its_peers(start_process):
+def test_second_signal_aborts_the_drain(start_process):
     peer = start_process()
     patience = ["--drain-timeout", 9999, "--peer-timeout", 9999]
     node = start_process("--peers", peer.client.address, *patience)
@@ -91,7 +89,7 @@ def test_a_second_signal_ends_a_node_that_still_waits_for_its_peers(start_proces
     assert node.wait() != 0
 
 
-def test_a_node_that_cannot_start_says_why_in_one_line(node, tmp_path):
+def test_start_up_failure_is_reported_in_one_line(node, tmp_path):
     data = str(tmp_path / "data")
     port = str(node.node.server.port)
     with lock_data_file(data):

@@ -1,7 +1,4 @@
-"""The files in deploy/.
-
-The heavy tests give them to the programs that read them, or do what these would do.
-"""
+"""The files in deploy/. Heavy tests validate them with the tools that consume them."""
 
 import json
 import os
@@ -27,7 +24,7 @@ TLS_OPTIONS = {"--tls-cert", "--tls-key", "--tls-ca", "--token-file"}
 
 
 def run(*command, **options):
-    """Run a program, and return all its output.  In CI, it may not be missing."""
+    """Run a program and return its output. Outside CI, skip the test if it is missing."""
     if not os.environ.get("CI") and shutil.which(command[0]) is None:
         pytest.skip(f"{command[0]} is not installed")
     done = subprocess.run(
@@ -41,7 +38,7 @@ def read(name):
     return yaml.safe_load((DEPLOY / name).read_text())
 
 
-# The options of the nodes.
+# Node options.
 
 
 def read_pod_options(overlay):
@@ -70,7 +67,7 @@ def list_command_lines():
 
 
 @pytest.mark.parametrize("name, options", list_command_lines().items())
-def test_a_node_accepts_its_options(name, options, tmp_path):
+def test_manifest_options_are_valid(name, options, tmp_path):
     secret = write_private(tmp_path / "secret", "s" * 32)
     line = re.sub(r"(--secret-file[ =])\S+", rf"\1{secret}", " ".join(options))
     config = parse_arguments(line.split())
@@ -80,7 +77,7 @@ def test_a_node_accepts_its_options(name, options, tmp_path):
     assert TLS_OPTIONS.issubset(re.findall("--[a-z-]+", line)) == ("tls" in name)
 
 
-# What other programs say.
+# External validators.
 
 
 @pytest.mark.heavy
@@ -113,11 +110,11 @@ def test_compose_accepts_its_files(name):
     run(sys.executable, "-m", "check_jsonschema", *schema, DEPLOY / name)
 
 
-# The image.  Building it needs Docker, so these tests do what the Dockerfile says.
+# The image. These tests follow the Dockerfile's steps without Docker.
 
 
 def read_instruction(name):
-    """Return an instruction of the Dockerfile, in one line."""
+    """Return a Dockerfile instruction as one line."""
     text = (DEPLOY / "Dockerfile").read_text().replace("\\\n", "")
     return re.search(f"^{name} (.+)$", text, re.MULTILINE)[1]
 
@@ -138,10 +135,7 @@ def environment(tmp_path_factory):
 
 @pytest.fixture
 def start_container(environment, tmp_path):
-    """Return a function that starts the entry point as the first process of a namespace.
-
-    The program runs when it returns.  Returns the process and its id outside the namespace.
-    """
+    """Return a function that runs the entry point as PID 1 and returns (process, host PID)."""
     processes = []
 
     def start_container(*options):
@@ -165,7 +159,7 @@ def start_container(environment, tmp_path):
 
 
 @pytest.mark.heavy
-def test_a_container_with_tls_is_healthy(start_container, environment, tmp_path):
+def test_container_with_tls_is_healthy(start_container, environment, tmp_path):
     key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key"]
     run("openssl", "req", "-x509", "-subj", "/CN=node1", *key, "-out", "crt", cwd=tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -173,12 +167,12 @@ def test_a_container_with_tls_is_healthy(start_container, environment, tmp_path)
     _, pid = start_container("--port", str(port), "--tls-cert", "crt", "--tls-key", "key")
     check = read_instruction("HEALTHCHECK").partition(" CMD ")[2]
     check = check.replace("/proc/1/", f"/proc/{pid}/").replace(" check ", " check --wait 60 ")
-    answer = run("sh", "-c", check, env=environment, cwd=tmp_path)
-    assert answer == '{"status": "ready", "alone": true}\n'
+    reply = run("sh", "-c", check, env=environment, cwd=tmp_path)
+    assert reply == '{"status": "ready", "alone": true}\n'
 
 
 @pytest.mark.heavy
-def test_a_container_ends_at_a_signal_while_python_starts(start_container):
+def test_container_exits_on_sigterm_during_start_up(start_container):
     process, pid = start_container("--port", "0")
     os.kill(pid, signal.SIGTERM)
     assert process.wait(60) == 128 + signal.SIGTERM
@@ -186,8 +180,7 @@ def test_a_container_ends_at_a_signal_while_python_starts(start_container):
 
 # Alerts and the dashboard.
 
-# For each alert, series that should make it fire.  There is a value for each minute: "0x9" is
-# ten times 0, and "0+2x9" goes from 0 to 18.
+# The series that should trigger each alert, in promtool's notation at one sample a minute.
 FAULTS = {
     "CounterNodeDown": {"up": "0x20"},
     "CounterNodeRestarts": {"process_start_time_seconds": "0+60x20"},
@@ -215,7 +208,7 @@ FAULTS = {
 
 
 def write_alert_test(alert, faults):
-    """Return a test for promtool: these series make this alert fire, and no other one."""
+    """Return a promtool test in which `faults` trigger exactly this alert."""
     series = []
     for name, values in faults.items():
         metric, _, labels = name.partition("{")
@@ -245,7 +238,7 @@ def list_panel_expressions():
 
 
 @pytest.mark.heavy
-def test_prometheus_understands_the_dashboard(tmp_path):
+def test_grafana_queries_are_valid(tmp_path):
     rules = []
     for number, expression in enumerate(list_panel_expressions()):
         expression = expression.replace("$__rate_interval", "1m")
@@ -255,7 +248,7 @@ def test_prometheus_understands_the_dashboard(tmp_path):
     run("promtool", "check", "rules", path)
 
 
-def test_alerts_and_panels_are_about_metrics_that_exist(start_node, tmp_path):
+def test_alerts_and_panels_use_existing_metrics(start_node, tmp_path):
     metrics = start_node(data=str(tmp_path / "data")).get("/metrics").text
     text = (DEPLOY / "alerts.yaml").read_text() + "\n".join(list_panel_expressions())
     names = set(re.findall(r"\b(?:counter|process)_[a-z_]+", text))

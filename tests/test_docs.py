@@ -1,7 +1,7 @@
-"""The documents are correct: their examples work, and their tables and links are complete.
+"""The documentation's examples work, and its tables and links are complete.
 
-Examples with `curl` are sent to three nodes in this process instead of the ports 8080 to 8082.
-If an example shows an output, the answer must be the same, except for the ids.
+`curl` examples run against three in-process nodes that stand in for ports 8080 to 8082. Any
+output shown must match the real response, apart from ids.
 """
 
 import argparse
@@ -62,7 +62,7 @@ def find_commands(text):
 
 
 def send_like_curl(nodes, command):
-    """Send the request of a `curl` command.  Returns the body of the answer."""
+    """Run a `curl` command with requests, and return the response body."""
     options = CURL.parse_args(shlex.split(command)[1:])
     url = urllib.parse.urlsplit(f"http://{options.url}")
     response = nodes[url.port - FIRST_PORT].request(
@@ -79,29 +79,29 @@ def send_like_curl(nodes, command):
 
 
 def agree(nodes):
-    """Return whether all nodes hold the same counts."""
+    """Return whether the nodes have converged."""
     first, *others = [node.node.counter.vector() for node in nodes]
     return all(vector == first for vector in others)
 
 
 @pytest.mark.parametrize("path", WITH_REQUESTS, ids=name_of)
-def test_requests_return_what_the_document_shows(path, cluster):
+def test_curl_examples_match_real_responses(path, cluster):
     ids = {}  # {id in the document: id in the test}
     for command, output in find_commands(path.read_text()):
         if not command.startswith("curl "):
             continue
         wait_until(lambda: agree(cluster))
         command = UUID.sub(lambda match: ids[match[0]], command)
-        answer = send_like_curl(cluster, command)
+        body = send_like_curl(cluster, command)
         if output == "":
-            assert '"status": ' not in answer, command  # all errors have this field
+            assert '"status": ' not in body, command  # all errors have this field
             continue
-        assert UUID.sub("ID", answer) == UUID.sub("ID", output), command
-        for shown, real in zip(UUID.findall(output), UUID.findall(answer), strict=True):
+        assert UUID.sub("ID", body) == UUID.sub("ID", output), command
+        for shown, real in zip(UUID.findall(output), UUID.findall(body), strict=True):
             assert ids.setdefault(shown, real) == real, command
 
 
-def test_commands_for_data_files_move_all_counts(tmp_path, monkeypatch):
+def test_data_file_examples_preserve_counts(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)  # main() installs handlers
     with run_node(data="counter.db") as node:
@@ -129,7 +129,7 @@ def test_commands_that_start_a_node_have_valid_options(tmp_path, monkeypatch):
         parse_arguments(shlex.split(arguments))
 
 
-def test_token_file_of_the_example_is_valid(tmp_path):
+def test_example_token_file_is_valid(tmp_path):
     for text in find_blocks(read("docs/operations.md"), "text"):
         Tokens(write_private(tmp_path / "tokens", text)).read()
 
@@ -153,7 +153,7 @@ def test_all_options_are_documented_with_their_defaults():
     assert dict(DEFAULTS.findall(read("docs/operations.md"))) == defaults
 
 
-def test_all_types_of_errors_are_documented():
+def test_all_problem_types_are_documented():
     source = "".join(path.read_text() for path in ROOT.glob("counter/**/*.py"))
     causes = set(re.findall(r'cause="([a-z-]+)"', source))
     assert set(re.findall(r"`/problems/([a-z-]+)`", read("docs/api.md"))) == causes
@@ -177,7 +177,7 @@ def find_anchors(path):
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=name_of)
-def test_links_lead_to_a_file_and_a_heading(path):
+def test_links_resolve(path):
     for link in re.findall(r"\]\(([^)]+)\)", path.read_text()):
         url = urllib.parse.urlsplit(link)
         if url.scheme:

@@ -122,7 +122,7 @@ def list_counts(request: Request) -> Response:
 def read_history(request: Request) -> Response:
     """GET /history/NAME: return a counter's last hour, and the last minute of the others."""
     name = request.name
-    history = request.app.chart_values.values
+    history = request.app.history.samples
     latest = {other: values[-MAX_LATEST:] for other, values in history.items()}
     fields = {"values": history.get(name, ()), "sum": history.get("", ()), "latest": latest}
     return json_response(fields)

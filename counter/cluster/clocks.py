@@ -12,7 +12,6 @@ separate horizon, which follows a forward jump only after it has lasted for an h
 import logging
 import statistics
 import threading
-import time
 from collections.abc import Collection
 from math import inf
 
@@ -137,10 +136,3 @@ class ClusterClock:
 def agree(one: float, other: float) -> bool:
     """Return whether two clock readings are close enough to count as the same time."""
     return abs(one - other) <= MAX_SKEW_S
-
-
-def boot_clock() -> float:
-    """Return monotonic seconds that, unlike time.monotonic() on Linux, include suspend."""
-    if hasattr(time, "CLOCK_BOOTTIME"):
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    return time.monotonic()

@@ -1,4 +1,4 @@
-"""Protection against web pages of other sites, and the headers for pages that are allowed."""
+"""Host and Origin checks, and CORS."""
 
 import pytest
 
@@ -20,13 +20,13 @@ SHOP = "https://shop.example"
         ("localhost.evil.example", 421),
     ],
 )
-def test_a_node_on_loopback_answers_only_by_its_own_names(node, host, status):
-    """Otherwise the owner of a site could let its name lead to this node (DNS rebinding)."""
+def test_loopback_node_accepts_only_local_host_names(node, host, status):
+    """This prevents DNS rebinding."""
     assert node.get("/count", headers={"Host": host}).status_code == status
 
 
-def test_a_node_answers_by_the_names_that_it_is_given(start_node):
-    """They are in --allow-host and in --advertise."""
+def test_configured_host_names_are_accepted(start_node):
+    """Both --allow-host and --advertise add names."""
     node = start_node(allow_host=("counter.example",), advertise="box1.example:8080")
     for host in (
         "counter.example",
@@ -40,7 +40,7 @@ def test_a_node_answers_by_the_names_that_it_is_given(start_node):
     assert node.get("/count", headers={"Host": "other.example"}).status_code == 200
 
 
-def test_a_node_beyond_loopback_answers_by_any_name_unless_it_is_given_some(start_node):
+def test_public_node_accepts_any_host_by_default(start_node):
     headers = {"Host": "counter.example"}
     assert start_node(host="0.0.0.0").get("/count", headers=headers).status_code == 200
     node = start_node(host="0.0.0.0", allow_host=("box1.example",))
@@ -60,14 +60,14 @@ def test_a_node_beyond_loopback_answers_by_any_name_unless_it_is_given_some(star
         ({"Origin": "null"}, 403),
     ],
 )
-def test_a_page_of_another_site_changes_nothing(node, headers, status):
+def test_cross_origin_writes_are_rejected(node, headers, status):
     for method, path in (("POST", "/increment"), ("POST", "/reset"), ("DELETE", "/count")):
         assert node.request(method, path, headers=headers).status_code == status
     assert node.get("/count", headers=headers).status_code == 200
 
 
-def test_a_page_of_an_allowed_origin_can_use_the_node(start_node):
-    """Its browser asks first, and then looks at the headers of the answer."""
+def test_allowed_origin_gets_cors_headers(start_node):
+    """They are needed on preflights, errors and streams too."""
     node = start_node(cors_origin=(SHOP,))
     headers = {"Origin": SHOP, "Sec-Fetch-Site": "cross-site"}
     preflight = node.options("/increment", headers=headers).headers
@@ -86,7 +86,7 @@ def test_a_page_of_an_allowed_origin_can_use_the_node(start_node):
     assert "Access-Control-Allow-Origin" not in node.get("/count", headers=other).headers
 
 
-def test_pages_of_all_origins_can_be_allowed_but_without_cookies(start_node):
+def test_wildcard_origin_does_not_allow_credentials(start_node):
     node = start_node(cors_origin=("*",))
     headers = node.post("/increment", headers={"Origin": SHOP}).headers
     assert headers["Access-Control-Allow-Origin"] == SHOP

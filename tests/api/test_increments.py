@@ -13,14 +13,14 @@ MAX_AMOUNT = 2**53 - 1
 # One counter.
 
 
-def test_values_have_no_limit(node):
+def test_counts_do_not_overflow(node):
     for _ in range(2**12):
         node.node.counter.increment("visits", MAX_AMOUNT, NOW)
     assert node.count("visits") == 2**12 * MAX_AMOUNT
 
 
-def test_an_increment_beyond_the_bounds_of_the_request_is_refused(node):
-    """The answer has the current value.  An amount of 0 only asks whether it is in bounds."""
+def test_out_of_bounds_increment_is_rejected(node):
+    """The error includes the current value. An amount of 0 only checks the bounds."""
     assert node.post("/increment/seats?amount=10&max=10").status_code == 200
     for query in ("max=10", "amount=-1&min=10", "amount=0&min=11"):
         refused = node.post(f"/increment/seats?{query}")
@@ -33,8 +33,8 @@ def test_an_increment_beyond_the_bounds_of_the_request_is_refused(node):
     assert node.count("seats") == 10
 
 
-def test_a_full_node_still_counts_the_counters_that_it_has(start_node):
-    """But it refuses all of a batch that needs another one."""
+def test_full_node_still_increments_existing_counters(start_node):
+    """A batch that needs a new counter is rejected as a whole."""
     node = start_node(max_counters=1)
     node.post("/increment/a")
     refused = node.post("/increments", json={"a": 1, "b": 1})
@@ -42,8 +42,8 @@ def test_a_full_node_still_counts_the_counters_that_it_has(start_node):
     assert node.post("/increment/a").json()["count"] == 2
 
 
-def test_an_increment_counts_although_its_client_has_hung_up(node):
-    """But half of a request counts nothing."""
+def test_increment_counts_even_if_the_client_disconnects(node):
+    """A truncated request does not."""
     head = b"POST /increment HTTP/1.1\r\nHost: localhost\r\nContent-Length: 13\r\n\r\n"
     request = head + b'{"amount": 5}'
     for data in (request[:-1], request):
@@ -53,10 +53,10 @@ def test_an_increment_counts_although_its_client_has_hung_up(node):
     assert node.count() == 5
 
 
-# Several counters.
+# Batches.
 
 
-def test_a_batch_with_a_mistake_changes_nothing_and_the_answer_names_it(node):
+def test_invalid_batch_changes_nothing_and_names_the_bad_entry(node):
     refused = node.post("/increments", json={"visits": 1, "clicks": 0})
     assert refused.status_code == 400
     assert refused.json()["detail"].startswith("clicks: ")
@@ -64,20 +64,20 @@ def test_a_batch_with_a_mistake_changes_nothing_and_the_answer_names_it(node):
 
 
 @pytest.mark.parametrize("size, status", [(0, 400), (1000, 200), (1001, 400)])
-def test_a_batch_has_1_to_1000_counters(node, size, status):
+def test_batch_has_1_to_1000_counters(node, size, status):
     amounts = {f"counter-{number}": 1 for number in range(size)}
     assert node.post("/increments", json=amounts).status_code == status
 
 
 @pytest.mark.parametrize("body", ["", "[1]", "{", '{"a": 1, "a": 1}'])
-def test_a_batch_is_a_json_object_that_names_each_counter_once(node, body):
+def test_batch_must_be_an_object_with_unique_keys(node, body):
     assert node.post("/increments", data=body).status_code == 400
 
 
 # Resets.
 
 
-def test_a_reset_sets_a_counter_to_0_or_to_another_value(node):
+def test_reset_sets_a_counter_to_0_or_to_another_value(node):
     node.post("/increment/visits?amount=5")
     assert node.post("/reset/visits?to=7").json()["count"] == 7
     assert node.post("/reset/visits", json={"to": -1}).json()["count"] == -1
@@ -89,8 +89,8 @@ def test_a_reset_sets_a_counter_to_0_or_to_another_value(node):
 # Idempotency keys.
 
 
-def test_a_request_with_a_key_can_be_repeated(cluster):
-    """It is counted once, whichever nodes receive it.  A repetition returns the same id."""
+def test_keyed_request_can_be_retried(cluster):
+    """It counts once, whichever nodes receive it, and a replay returns the same id."""
     for path, body in (
         ("/increment/a?amount=5", None),
         ("/increments", {"a": 5, "b": 1}),
@@ -105,7 +105,7 @@ def test_a_request_with_a_key_can_be_repeated(cluster):
         assert repeated.json() == first.json()
 
 
-def test_a_key_is_for_one_request(node):
+def test_key_cannot_be_reused_for_a_different_request(node):
     headers = {"Idempotency-Key": "order-4711"}
     node.post("/increment/orders", headers=headers)
     for path in ("/increment/orders?amount=2", "/increment/clicks", "/reset/orders?to=1"):
@@ -113,21 +113,21 @@ def test_a_key_is_for_one_request(node):
     assert node.get("/counts").json()["counts"] == {"orders": 1}
 
 
-def test_a_key_may_be_in_double_quotes(node):
+def test_key_may_be_quoted(node):
     for key in ('"order-4711"', "order-4711"):
         node.post("/increment", headers={"Idempotency-Key": key})
     assert node.count() == 1
 
 
 @pytest.mark.parametrize("key", ["", '""', "a b", "é", "x" * 256])
-def test_a_key_has_1_to_255_visible_ascii_characters(node, key):
+def test_key_has_1_to_255_visible_ascii_characters(node, key):
     headers = {"Idempotency-Key": key.encode("latin-1")}
     assert node.post("/increment", headers=headers).status_code == 400
     assert node.count() == 0
 
 
-def test_a_uuid7_older_than_the_idempotency_window_is_refused(start_node):
-    """It contains its time.  The node may have forgotten that it has counted the request."""
+def test_uuid7_older_than_the_idempotency_window_is_rejected(start_node):
+    """The node may already have forgotten a key that old."""
     node = start_node(idempotency_window=100.0)
     for age_s, status in ((90, 200), (110, 400)):
         milliseconds = int((time.time() - age_s) * 1000)
@@ -136,7 +136,7 @@ def test_a_uuid7_older_than_the_idempotency_window_is_refused(start_node):
         assert response.status_code == status
 
 
-def test_without_room_for_another_key_the_client_has_to_wait(start_node):
+def test_key_limit_asks_the_client_to_retry_later(start_node):
     node = start_node(max_idempotency_keys=1)
     node.post("/increment", headers={"Idempotency-Key": "first"})
     refused = node.post("/increment", headers={"Idempotency-Key": "second"})
@@ -148,7 +148,7 @@ def test_without_room_for_another_key_the_client_has_to_wait(start_node):
 # Waiting for other nodes and for the disk.
 
 
-def test_a_client_can_wait_until_other_nodes_hold_its_increment(cluster):
+def test_acks_waits_for_replication(cluster):
     for path, body in (("/increment/a", None), ("/increments", {"a": 1}), ("/reset/a", None)):
         response = cluster[0].post(f"{path}?acks=3", json=body)
         assert response.status_code == 200
@@ -157,15 +157,15 @@ def test_a_client_can_wait_until_other_nodes_hold_its_increment(cluster):
             assert node.get(f"/increments/{response.json()['id']}").ok
 
 
-def test_with_too_few_nodes_the_answer_is_202_and_the_increment_stays(node):
+def test_too_few_acks_returns_202_and_still_counts(node):
     response = node.post("/increment?acks=2&timeout=0.1")
     assert response.status_code == 202
     assert response.json()["acks"] == 1
     assert node.count() == 1
 
 
-def test_an_increment_that_a_power_cut_could_erase_is_not_durable(start_node, tmp_path):
-    """The node has no data file, or does not wait until the disk has written it."""
+def test_durable_requires_a_synced_data_file(start_node, tmp_path):
+    """Otherwise a power failure could erase the increment."""
     node_without_file = start_node()
     node_that_does_not_wait = start_node(data=str(tmp_path / "data"), fsync="never")
     for node in (node_without_file, node_that_does_not_wait):
@@ -173,7 +173,7 @@ def test_an_increment_that_a_power_cut_could_erase_is_not_durable(start_node, tm
         assert node.count() == 0
 
 
-def test_an_increment_can_be_looked_up_by_its_id(node):
+def test_increment_can_be_looked_up_by_its_id(node):
     id = node.post("/increment").json()["id"]
     assert uuid.UUID(id).version == 8
     assert node.get(f"/increments/{id}").json() == {"id": id, "applied": True}

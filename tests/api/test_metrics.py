@@ -1,4 +1,4 @@
-"""GET /metrics, as Prometheus reads it."""
+"""GET /metrics, checked with the Prometheus parser."""
 
 from collections import Counter
 
@@ -16,12 +16,12 @@ def read_metrics(text):
         assert family.documentation
         for sample in family.samples:
             key = (sample.name, *sample.labels.values())
-            assert key not in metrics  # Prometheus refuses all metrics if one is there twice
+            assert key not in metrics  # one duplicate fails the whole scrape
             metrics[key] = sample.value
     return metrics
 
 
-def test_counters_and_their_limits_are_metrics(node):
+def test_sizes_and_limits_are_exported(node):
     node.post("/increments", json={"visits": 5, 'quote"and\\backslash': 1, "a@1h": 2})
     response = node.get("/metrics")
     assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
@@ -33,17 +33,15 @@ def test_counters_and_their_limits_are_metrics(node):
     assert metrics["counter_counters_limit",] == 100_000
     assert metrics["counter_windows",] == 1
     assert metrics["counter_connections",] == 1
-    # If failures were not 0 from the start, rate() would not see the first one.
+    # Error series must start at 0, or rate() would miss the first error.
     assert metrics["counter_http_requests_total", "/increment", "507"] == 0
     assert metrics["counter_gossip_messages_failed_total",] == 0
 
 
-def test_a_node_does_not_report_the_increments_of_its_predecessor(
-    node, start_node, monkeypatch
-):
+def test_increments_total_excludes_the_previous_process(node, start_node, monkeypatch):
     """Otherwise each restart would look like a burst of traffic."""
     monkeypatch.setattr("replication.DRAIN_STEP_S", DEADLINE_S)
-    node.post("/increment")  # or this node would continue the history itself
+    node.post("/increment")  # or this node would take over the replica itself
     with run_node(peers=(node.address,), drain_timeout=DEADLINE_S) as predecessor:
         for _ in range(5):
             predecessor.post("/increment?acks=2")
@@ -54,7 +52,7 @@ def test_a_node_does_not_report_the_increments_of_its_predecessor(
     assert read_metrics(successor.get("/metrics").text)["counter_increments_total",] == 1
 
 
-def test_only_the_first_1000_counters_are_metrics(node):
+def test_only_the_first_1000_counters_are_exported(node):
     for start in (0, 1000):
         names = [f"counter-{number:04}" for number in range(start, start + 1000)]
         node.post("/increments", json=dict.fromkeys(names, 1))
@@ -75,9 +73,7 @@ def test_requests_are_counted_by_route_and_status(node):
     assert +requests == {("/count", "200"): 2, ("/count", "400"): 1, ("other", "404"): 2}
 
 
-def test_the_log_tells_when_a_limit_is_reached_and_when_there_is_room_again(
-    start_node, caplog
-):
+def test_reaching_and_leaving_a_limit_is_logged(start_node, caplog):
     caplog.set_level("INFO", "counter.limits")
     node = start_node(max_connections=2)
     clients = [connect(node), connect(node)]
@@ -88,7 +84,7 @@ def test_the_log_tells_when_a_limit_is_reached_and_when_there_is_room_again(
     wait_until(lambda: f"back under limit: {option}" in caplog.messages)
 
 
-def test_the_state_of_peers_and_of_the_data_file_are_metrics(start_node, tmp_path):
+def test_peer_and_data_file_status_are_exported(start_node, tmp_path):
     node = start_node(data=str(tmp_path / "data"))
     peer = start_node(peers=(node.address,))
     assert peer.post("/increment?acks=2").ok
@@ -107,7 +103,7 @@ def test_the_state_of_peers_and_of_the_data_file_are_metrics(start_node, tmp_pat
 @pytest.mark.parametrize(
     "duration_s, bucket", [(0.00005, "0.0001"), (0.0001, "0.0001"), (0.3, "1")]
 )
-def test_a_duration_is_in_its_bucket_and_in_all_larger_ones(duration_s, bucket):
+def test_histogram_buckets_are_cumulative(duration_s, bucket):
     times = RequestMetrics()
     times.observe("/count", 200, duration_s)
     metrics = read_metrics(times.format())

@@ -1,4 +1,4 @@
-"""GET /openapi.json describes the API as it is, for programs that generate clients."""
+"""GET /openapi.json matches the implementation."""
 
 import json
 from urllib.parse import quote
@@ -13,8 +13,7 @@ from tests.helpers import run_node
 DOCUMENT = json.loads(OPENAPI)
 ID = "11111111-0000-8000-8000-000000000001"
 
-# Requests for all paths: the method, the path in the document, the path of the request and the
-# status of the answer.
+# Columns: method, OpenAPI path, request target, expected status.
 REQUESTS = """
 POST   /increment          /increment                             200
 POST   /increment          /increment?acks=2&timeout=0            202
@@ -48,14 +47,14 @@ GET    /openapi.json       /openapi.json                          200
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """Return a client of a node with a data file and two counters."""
+    """Return a client for a node with a data file and two counters."""
     with run_node(data=str(tmp_path_factory.mktemp("node") / "data")) as node:
         node.post("/increments", json={"visits": 1, "visits@1h": 2})
         yield node
 
 
 @pytest.mark.heavy
-def test_the_document_is_valid():
+def test_document_is_valid():
     pytest.importorskip("openapi_spec_validator").validate(DOCUMENT)
 
 
@@ -68,7 +67,11 @@ def test_every_route_is_described_with_its_parameters():
             described[method.upper(), path] = in_query
 
     expected = {}
-    for path in PATHS.keys() - {"/", FORGET_PATH, *INTERNAL_PATHS}:  # for people and for nodes
+    for path in PATHS.keys() - {
+        "/",
+        FORGET_PATH,
+        *INTERNAL_PATHS,
+    }:  # not part of the client API
         for method, route in PATHS[path].items():
             expected[method, path.replace("ID", "{id}")] = set(route.parameters)
             if path in PATHS_WITH_COUNTER:
@@ -76,20 +79,20 @@ def test_every_route_is_described_with_its_parameters():
     assert described == expected
 
 
-def refuse_other_fields(schema):
+def forbid_other_fields(schema):
     """Return a JSON schema that allows only the fields that it describes."""
     if isinstance(schema, list):
-        return [refuse_other_fields(item) for item in schema]
+        return [forbid_other_fields(item) for item in schema]
     if not isinstance(schema, dict):
         return schema
-    strict = {key: refuse_other_fields(value) for key, value in schema.items()}
+    strict = {key: forbid_other_fields(value) for key, value in schema.items()}
     if "properties" in schema:
         strict["additionalProperties"] = False
     return strict
 
 
 @pytest.mark.parametrize("row", REQUESTS.strip().splitlines())
-def test_an_answer_is_as_described(node, row):
+def test_response_matches_its_schema(node, row):
     method, path, target, status = row.split()
     body = {"visits": 1} if path == "/increments" else None
     response = node.request(method, target.replace("{ID}", ID), json=body)
@@ -101,9 +104,9 @@ def test_an_answer_is_as_described(node, row):
         name = description["$ref"].removeprefix("#/components/responses/")
         description = DOCUMENT["components"]["responses"][name]
     content_type, _, _ = response.headers["Content-Type"].partition(";")
-    schema = refuse_other_fields(description["content"][content_type].get("schema", {}))
+    schema = forbid_other_fields(description["content"][content_type].get("schema", {}))
     if content_type.endswith("json"):
-        components = refuse_other_fields(DOCUMENT["components"])
+        components = forbid_other_fields(DOCUMENT["components"])
         validator = jsonschema.Draft202012Validator({**schema, "components": components})
         validator.validate(response.json())
 
@@ -111,7 +114,7 @@ def test_an_answer_is_as_described(node, row):
 @pytest.mark.parametrize(
     "name", ["a/b", "a//b", "/a", "...", "a/..", ".git", "ü@1h", "@1h", "a@1x", "a\nb"]
 )
-def test_a_name_is_as_described(node, name):
+def test_name_schema_matches_validation(node, name):
     schema = jsonschema.Draft202012Validator(DOCUMENT["components"]["schemas"]["Name"])
     response = node.get(f"/count/{quote(name, safe='')}")
     assert response.ok == schema.is_valid(name)

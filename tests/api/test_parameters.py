@@ -1,4 +1,4 @@
-"""What clients may send as an amount, in the query or in the body."""
+"""Parsing of amounts in queries and bodies."""
 
 import pytest
 
@@ -13,7 +13,7 @@ def parse(body="", **query):
 @pytest.mark.parametrize(
     "body, amount", [('{"amount": -5}', -5), ("amount=-5", -5), ("amount=%2D5", -5), ("{}", 1)]
 )
-def test_a_body_is_json_or_a_form(body, amount):
+def test_body_is_json_or_a_form(body, amount):
     assert parse(body) == amount
 
 
@@ -22,13 +22,13 @@ def test_a_body_is_json_or_a_form(body, amount):
     ["5", "[5]", "null", '{"amount": "5"}', '{"amount": 5.0}', '{"amount": true}', "amount=",
      "amount=5&amount=5", "amount=5&other=1", '{"amount": 5, "other": 1}', "amount=5.0", "x"],
 )  # fmt: skip
-def test_other_bodies_are_refused(body):
+def test_other_bodies_are_rejected(body):
     with pytest.raises(HttpError) as error:
         parse(body)
     assert error.value.status == 400
 
 
 @pytest.mark.parametrize("body", ['{"amount": 1}', "amount=1"])
-def test_an_amount_stands_in_one_place(body):
+def test_amount_cannot_be_in_both_query_and_body(body):
     with pytest.raises(HttpError):
         parse(body, amount="1")

@@ -1,4 +1,4 @@
-"""The paths of the API, their methods, and the answers to wrong requests."""
+"""Routing, methods and error responses."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from tests.helpers import connect, get_problem, write_private
 
 ID = "11111111-0000-8000-8000-000000000001"
 
-WRONG_REQUESTS = """
+INVALID_REQUESTS = """
 GET /conut                        404  no such path; POST /increment[/NAME]
 POST /increment/a%2F..%2Fb        400  no path segment that is . or ..
 GET /count?first=1                400  unknown query parameter first; supported: after, fresh
@@ -45,9 +45,9 @@ def split_row(row):
     return method, path.replace("{ID}", ID), int(status), detail
 
 
-@pytest.mark.parametrize("row", WRONG_REQUESTS.strip().splitlines())
-def test_the_answer_to_a_wrong_request_says_what_to_send_instead(node, row):
-    """It is a problem document (RFC 9457)."""
+@pytest.mark.parametrize("row", INVALID_REQUESTS.strip().splitlines())
+def test_error_says_what_to_send_instead(node, row):
+    """Errors are problem documents (RFC 9457)."""
     method, path, status, detail = split_row(row)
     response = node.request(method, path)
     problem = response.json()
@@ -58,7 +58,7 @@ def test_the_answer_to_a_wrong_request_says_what_to_send_instead(node, row):
     assert node.get("/counts").json()["counts"] == {}
 
 
-def test_the_header_allow_has_the_methods_of_a_path(node):
+def test_allow_header_lists_the_methods(node):
     response = node.options("/count/visits")
     assert response.status_code == 204
     assert response.headers["Allow"] == "GET, DELETE, HEAD, OPTIONS"
@@ -66,7 +66,7 @@ def test_the_header_allow_has_the_methods_of_a_path(node):
 
 
 @pytest.mark.parametrize("path", ["/count", "/counts", "/healthz", "/openapi.json", "/", "/x"])
-def test_the_answer_to_head_is_that_to_get_without_the_body(node, path):
+def test_head_matches_get(node, path):
     head = node.head(path)
     get = node.get(path)
     assert head.status_code == get.status_code
@@ -74,7 +74,7 @@ def test_the_answer_to_head_is_that_to_get_without_the_body(node, path):
 
 
 @pytest.mark.parametrize("size, status", [(2**16, 200), (2**16 + 1, 413)])
-def test_a_body_has_at_most_64_kib(node, size, status):
+def test_body_is_limited_to_64_kib(node, size, status):
     body = b'{"amount": 1}'.ljust(size)
     assert node.post("/increment", data=body).status_code == status
 
@@ -94,7 +94,7 @@ def test_a_body_has_at_most_64_kib(node, size, status):
         ("POST /internal/push", "Counter-Signature: 0", 401),
     ],
 )
-def test_a_request_is_refused_by_its_head_before_its_body_arrives(
+def test_request_is_rejected_before_its_body_is_read(
     start_node, tmp_path, line, header, status
 ):
     node = start_node(token_file=write_private(tmp_path / "tokens", "write secret"))
@@ -102,9 +102,9 @@ def test_a_request_is_refused_by_its_head_before_its_body_arrives(
     head += ["Expect: 100-continue", "", ""]
     with connect(node) as client:
         client.sendall("\r\n".join(head).encode())
-        answer = client.recv(9999).decode()
-    assert answer.startswith(f"HTTP/1.1 {status} ")
-    assert "\r\nConnection: close\r\n" in answer
+        reply = client.recv(9999).decode()
+    assert reply.startswith(f"HTTP/1.1 {status} ")
+    assert "\r\nConnection: close\r\n" in reply
 
 
 def test_peers_and_health_checks_are_served_when_clients_take_all_connections(start_node):
@@ -113,7 +113,7 @@ def test_peers_and_health_checks_are_served_when_clients_take_all_connections(st
     for watcher in watchers:
         watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert watcher.recv(99)
-    node.close()  # its idle connection would make room
+    node.close()  # or its idle connection would be evicted
     assert get_problem(node.get("/count")) == (503, "connections-full")
     assert node.get("/healthz").ok
     peer = start_node(peers=(node.address,))

@@ -1,4 +1,4 @@
-"""What a node tells about itself, also on its web page and to the command `check`."""
+"""Status endpoints, the index and the `check` command."""
 
 import base64
 import hashlib
@@ -10,21 +10,21 @@ from counter import __version__
 from counter.runtime.check import run_check
 from tests.helpers import get_problem, wait_until
 
-NOBODY = "127.0.0.1:1"  # nothing listens there
+CLOSED_PORT = "127.0.0.1:1"  # nothing listens there
 
 
-def test_a_node_describes_itself(start_node, tmp_path):
+def test_node_describes_itself(start_node, tmp_path):
     node = start_node(data=str(tmp_path / "data"))
-    answer = node.get("/peers").json()
-    assert answer["peers"] == []
-    assert answer["self"]["address"] == node.address
-    assert answer["self"]["version"] == __version__
-    assert answer["self"]["data"]["ok"]
+    body = node.get("/peers").json()
+    assert body["peers"] == []
+    assert body["self"]["address"] == node.address
+    assert body["self"]["version"] == __version__
+    assert body["self"]["data"]["ok"]
 
 
-def test_a_node_lists_its_peers(cluster):
+def test_node_lists_its_peers(cluster):
     node, *others = cluster
-    node.post("/increment?acks=3")  # then it has heard from both
+    node.post("/increment?acks=3")  # ensures that both peers have responded
     peers = node.get("/peers").json()["peers"]
     ids = {other.address: other.node.membership.own.id for other in others}
     assert {peer["address"]: peer["id"] for peer in peers} == ids
@@ -35,17 +35,17 @@ def test_a_node_lists_its_peers(cluster):
         assert abs(peer["skew_s"]) < 60
 
 
-def test_the_same_answer_can_have_a_count(node):
+def test_peers_can_include_a_count(node):
     node.post("/increment/orders?amount=5")
     assert node.get("/peers?count=orders").json()["count"] == 5
     assert node.get("/peers?count=no/../name").status_code == 400
 
 
-def test_a_node_is_not_ready_before_its_seed_has_answered(start_node, monkeypatch):
-    """It knows neither all nodes nor the time.  But it is healthy, and it counts."""
+def test_node_is_not_ready_until_its_seed_responds(start_node, monkeypatch):
+    """It is still healthy and accepts plain increments."""
     monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
     monkeypatch.setattr("counter.protocol.transport.Transport.resolve", lambda *_: [])
-    node = start_node(peers=(NOBODY,))
+    node = start_node(peers=(CLOSED_PORT,))
     old_key = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
     for method, path, headers, cause in (
         ("GET", "/readyz", {}, "not-ready"),
@@ -53,13 +53,13 @@ def test_a_node_is_not_ready_before_its_seed_has_answered(start_node, monkeypatc
         ("POST", "/increment", old_key, "time-unknown"),
     ):
         assert get_problem(node.request(method, path, headers=headers)) == (503, cause)
-    assert NOBODY in node.get("/readyz").json()["detail"]
+    assert CLOSED_PORT in node.get("/readyz").json()["detail"]
     assert node.get("/healthz").ok
     assert node.post("/increment").ok
     assert node.count() == 1
 
 
-def test_a_node_that_is_ready_has_the_counts_of_its_seed(start_node):
+def test_ready_node_has_caught_up_with_its_seed(start_node):
     seed = start_node()
     seed.post("/increments", json={f"counter-{number}": 1 for number in range(100)})
     for _ in range(3):
@@ -68,8 +68,8 @@ def test_a_node_that_is_ready_has_the_counts_of_its_seed(start_node):
         assert len(node.get("/counts").json()["counts"]) == 100
 
 
-def test_a_node_goes_on_while_its_data_file_fails(start_node, tmp_path):
-    """It tells clients and operators, and it does not stop with success."""
+def test_node_keeps_counting_when_its_data_file_fails(start_node, tmp_path):
+    """It reports the failure to clients and operators, and in its exit status."""
     folder = tmp_path / "disk"
     folder.mkdir()
     node = start_node(data=str(folder / "data"))
@@ -83,8 +83,8 @@ def test_a_node_goes_on_while_its_data_file_fails(start_node, tmp_path):
     assert not node.node.stop()
 
 
-def test_the_page_loads_and_runs_nothing_else(node):
-    """Its policy allows the scripts and styles in the page, by their hashes, and no others."""
+def test_dashboard_has_a_strict_content_security_policy(node):
+    """Only the inline script and style are allowed, by hash."""
     response = node.get("/", headers={"Accept": "text/html"})
     policy = response.headers["Content-Security-Policy"]
     assert policy.startswith("default-src 'none'; ")
@@ -106,21 +106,19 @@ def test_root_is_a_short_index_outside_a_browser(node):
 # The `check` command.
 
 
-def test_check_tells_whether_a_node_answers_and_whether_it_is_ready(
-    start_node, capsys, monkeypatch
-):
-    monkeypatch.setenv("http_proxy", f"http://{NOBODY}")
-    node = start_node(peers=(NOBODY,))
+def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
+    monkeypatch.setenv("http_proxy", f"http://{CLOSED_PORT}")
+    node = start_node(peers=(CLOSED_PORT,))
     port = f"--port={node.node.server.port}"
     run_check([port])
     assert capsys.readouterr().out == '{"status": "alive"}\n'
-    with pytest.raises(OSError, match=f"it waits for {NOBODY}"):
+    with pytest.raises(OSError, match=f"it waits for {CLOSED_PORT}"):
         run_check([port, "--wait=0.1"])
-    with pytest.raises(OSError, match=f"no response from http://{NOBODY}/healthz"):
+    with pytest.raises(OSError, match=f"no response from http://{CLOSED_PORT}/healthz"):
         run_check(["--port=1"])
 
 
 def test_check_waits_until_a_node_is_ready(start_node, capsys):
-    node = start_node(peers=(NOBODY,), join_timeout=0.5)
+    node = start_node(peers=(CLOSED_PORT,), join_timeout=0.5)
     run_check([f"--port={node.node.server.port}", "--wait=60"])
     assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'

@@ -1,4 +1,4 @@
-"""The tokens of clients: what they allow, and which files are accepted."""
+"""Token permissions and the token file."""
 
 import pytest
 
@@ -37,9 +37,7 @@ def show(token):
         ("", 401, 401, 401),
     ],
 )
-def test_a_token_allows_to_read_and_perhaps_to_change_some_counters(
-    node, token, read, write, write_shop
-):
+def test_token_permissions_are_enforced(node, token, read, write, write_shop):
     headers = show(token)
     for path in ("/count", "/counts", "/peers"):
         assert node.get(path, headers=headers).status_code == read
@@ -51,7 +49,7 @@ def test_a_token_allows_to_read_and_perhaps_to_change_some_counters(
     assert node.post("/increments", json=batch, headers=headers).status_code == write
 
 
-def test_a_client_without_a_token_is_told_to_send_one(node):
+def test_missing_token_gets_a_challenge(node):
     refused = node.get("/count")
     assert refused.headers["WWW-Authenticate"] == 'Bearer realm="counter"'
     assert "Authorization: Bearer TOKEN" in refused.json()["detail"]
@@ -63,7 +61,7 @@ def test_some_paths_need_no_token(node):
     assert node.options("/increment").status_code == 204
 
 
-def test_metrics_need_a_token_only_for_the_names_of_counters(node):
+def test_metrics_require_a_token_only_for_counter_values(node):
     node.post("/increment/visits", headers=show("writer"))
     assert "counter_increments_total 1\n" in node.get("/metrics").text
     assert "visits" not in node.get("/metrics").text
@@ -72,7 +70,7 @@ def test_metrics_need_a_token_only_for_the_names_of_counters(node):
 
 @pytest.mark.parametrize("key", ["order-4711", f"session:{'a' * 32}/11111111-0000-8000/1"])
 def test_two_clients_can_use_the_same_idempotency_key(node, key):
-    """Neither can see or spoil the request of the other."""
+    """Neither can see or interfere with the other's request."""
     for token in ("writer", "shop", "shop"):
         headers = {"Idempotency-Key": key, **show(token)}
         response = node.post("/increment/shop.orders", headers=headers)
@@ -80,7 +78,7 @@ def test_two_clients_can_use_the_same_idempotency_key(node, key):
     assert response.json()["count"] == 2
 
 
-def test_a_stream_ends_when_its_token_is_withdrawn(node, token_file):
+def test_stream_ends_when_its_token_is_revoked(node, token_file):
     with node.get("/watch", headers=show("reader"), stream=True) as stream:
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
@@ -90,7 +88,7 @@ def test_a_stream_ends_when_its_token_is_withdrawn(node, token_file):
     assert node.get("/count", headers=show("reader")).status_code == 401
 
 
-def test_a_wrong_file_changes_nothing(node, token_file):
+def test_invalid_file_keeps_the_old_tokens(node, token_file):
     token_file.write_text("write")
     node.node.credentials.reload()
     assert node.get("/count", headers=show("reader")).status_code == 200
@@ -106,13 +104,13 @@ def test_a_wrong_file_changes_nothing(node, token_file):
         ("read a,b", "line 1: a token must be 1 to 512"),
     ],
 )
-def test_a_line_is_read_token_or_write_token_with_a_prefix(token_file, content, message):
+def test_invalid_line_is_reported(token_file, content, message):
     token_file.write_text(content)
     with pytest.raises(ValueError, match=message):
         Tokens(str(token_file)).read()
 
 
-def test_a_file_that_other_users_can_read_is_refused(token_file):
+def test_file_that_other_users_can_read_is_rejected(token_file):
     token_file.chmod(0o640)
     with pytest.raises(ValueError, match="accessible to other users"):
         Tokens(str(token_file)).read()

@@ -1,4 +1,4 @@
-"""The command line: values, defaults and refusals, also of files with secrets."""
+"""Command-line options and secret files."""
 
 import os
 
@@ -24,14 +24,14 @@ def test_some_options_can_be_repeated():
     assert config.allow_host == ["a", "b"]
 
 
-def test_an_empty_file_name_does_not_switch_tokens_off(capsys):
-    """It may come from a variable that is not set."""
+def test_empty_file_name_does_not_disable_tokens(capsys):
+    """It usually comes from an unset shell variable."""
     with pytest.raises(SystemExit):
         parse_arguments(["--token-file", ""])
     assert "--token-file: must not be empty" in capsys.readouterr().err
 
 
-WRONG_OPTIONS = """
+INVALID_OPTIONS = """
 --port 65536                  is not an integer from 0 to 65535
 --port 80.5                   is not an integer from 0 to 65535
 --peers localhost             is not HOST:PORT
@@ -54,8 +54,8 @@ WRONG_OPTIONS = """
 """
 
 
-@pytest.mark.parametrize("row", WRONG_OPTIONS.strip().splitlines())
-def test_a_wrong_option_ends_the_program_with_one_line_and_status_2(capsys, row):
+@pytest.mark.parametrize("row", INVALID_OPTIONS.strip().splitlines())
+def test_invalid_option_exits_with_one_line_and_status_2(capsys, row):
     option, value, message = row.split(maxsplit=2)
     with pytest.raises(SystemExit) as exit:
         parse_arguments([option, value])
@@ -73,8 +73,8 @@ def test_a_wrong_option_ends_the_program_with_one_line_and_status_2(capsys, row)
         ("[0:0::1]:80", "[::1]:80"),
     ],
 )
-def test_an_address_has_one_spelling(text, address):
-    """Nodes compare addresses as text."""
+def test_addresses_are_canonicalized(text, address):
+    """Nodes compare addresses as strings."""
     assert parse_address(text) == address
     assert parse_address(address) == address
 
@@ -82,13 +82,13 @@ def test_an_address_has_one_spelling(text, address):
 @pytest.mark.parametrize(
     "text", ["", ":80", "a:", "a:0", "a:٣", "a b:80", "[fe80::1%eth0]:80"]
 )
-def test_other_texts_are_no_addresses(text):
+def test_invalid_addresses_are_rejected(text):
     with pytest.raises(ValueError):
         parse_address(text)
 
 
 @pytest.mark.parametrize(
-    "mode, owner, user, flags, is_refused",
+    "mode, owner, user, flags, is_rejected",
     [
         (0o600, 7, 7, 0, False),
         (0o640, 7, 7, 0, True),
@@ -98,8 +98,8 @@ def test_other_texts_are_no_addresses(text):
         (0o444, 0, 0, os.ST_RDONLY, False),  # Docker, in a container that runs as root
     ],
 )
-def test_a_private_file_is_refused_if_its_user_left_it_open(
-    monkeypatch, tmp_path, mode, owner, user, flags, is_refused
+def test_loose_permissions_are_rejected_if_fixable(
+    monkeypatch, tmp_path, mode, owner, user, flags, is_rejected
 ):
     path = tmp_path / "secret"
     path.write_text("secret")
@@ -111,14 +111,14 @@ def test_a_private_file_is_refused_if_its_user_left_it_open(
     monkeypatch.setattr(os, "geteuid", lambda: user)
     monkeypatch.setattr(os, "fstat", lambda _: os.stat_result(fields))
     monkeypatch.setattr(os, "fstatvfs", lambda _: os.statvfs_result(file_system))
-    if is_refused:
+    if is_rejected:
         with pytest.raises(ValueError, match="accessible to other users"):
             read_private_file(str(path))
     else:
         assert read_private_file(str(path)) == b"secret"
 
 
-def test_a_secret_file_has_a_long_secret_in_each_line(tmp_path):
+def test_secret_file_holds_one_long_secret_per_line(tmp_path):
     path = tmp_path / "secret"
     path.touch(mode=0o600)
     path.write_text(f"{'1' * 32}\n\n {'2' * 32}\n")

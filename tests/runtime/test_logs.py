@@ -1,4 +1,4 @@
-"""The lines of the log, as text and as JSON."""
+"""Text and JSON log formats."""
 
 import json
 import logging
@@ -18,18 +18,18 @@ def make_record(message, *arguments, **options):
     return record
 
 
-def test_a_line_of_text_has_the_time_in_utc():
+def test_text_timestamps_are_utc():
     line = TextFormatter().format(make_record("peer lost: addr=%s", "h1:1"))
     assert line == "2023-11-14T22:13:20.250Z INFO counter.peers: peer lost: addr=h1:1"
 
 
-def test_nobody_can_forge_a_line():
-    """Clients and peers can choose parts of a message."""
+def test_control_characters_are_escaped():
+    """Otherwise clients and peers could forge log lines."""
     line = TextFormatter().format(make_record("path=%s", "/\r\n2023\u2028\x1b[1m"))
     assert line.endswith(r"path=/\r\n2023\u2028\x1b[1m")
 
 
-def test_a_line_of_json_has_a_field_for_each_value():
+def test_json_has_a_field_per_value():
     record = make_record("peer lost: addr=%s silent_s=%.1f %s", "h1:1", 2.04, "more")
     assert json.loads(JsonFormatter().format(record)) == {
         "time": "2023-11-14T22:13:20.250Z",
@@ -41,7 +41,7 @@ def test_a_line_of_json_has_a_field_for_each_value():
     }
 
 
-def test_an_exception_is_a_part_of_its_line():
+def test_json_keeps_a_traceback_on_one_line():
     record = make_record("failed")
     try:
         raise ValueError("a bug")

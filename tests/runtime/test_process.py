@@ -1,12 +1,21 @@
 """Start-up and supervision in a degraded environment."""
 
+import os
+import signal
 import subprocess
 import sys
 
 import pytest
 
 from counter.runtime import portability
-from tests.helpers import DEADLINE_S, PROGRAM
+from tests.helpers import DEADLINE_S, PROGRAM, write_private
+
+HIDE_POSIX = """
+import os, select, signal, socket, sys
+sys.modules.update(fcntl=None, resource=None)
+del os.statvfs, os.fstatvfs, os.geteuid, select.poll, socket.AF_UNIX
+del signal.pthread_sigmask, signal.sigwait, signal.SIGHUP
+"""
 
 CRASH_A_THREAD = """
 def crash(self):
@@ -26,6 +35,19 @@ def run_python(*arguments):
     return subprocess.run(
         command, cwd=PROGRAM.parent, capture_output=True, text=True, timeout=DEADLINE_S
     )
+
+
+def test_node_runs_without_posix_only_calls(start_process, tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(HIDE_POSIX)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    secret = write_private(tmp_path / "secret", "s" * 32)
+    node = start_process("--data", tmp_path / "data", "--secret-file", secret)
+    assert node.client.post("/increment?durable=true&timeout=60").json()["durable"]
+    metrics = node.client.get("/metrics")
+    assert metrics.ok
+    assert "process_max_fds" not in metrics.text
+    node.send(signal.SIGTERM)
+    assert node.wait() == 0
 
 
 def test_missing_dependency_is_reported_in_one_line():

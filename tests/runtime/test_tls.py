@@ -1,4 +1,4 @@
-"""Nodes with certificates: TLS for clients and between nodes."""
+"""TLS for clients and peers."""
 
 import os
 import shutil
@@ -19,14 +19,14 @@ def openssl(folder, *arguments):
 
 
 def make_authority(folder):
-    """Make a certificate authority in a folder: ca.crt and ca.key."""
+    """Create a CA in `folder`: ca.crt and ca.key."""
     extensions = ["-addext", "keyUsage=critical,keyCertSign"]
     files = ["-keyout", "ca.key", "-out", "ca.crt"]
     openssl(folder, "req", "-x509", *EC, "-subj", "/CN=CA", *extensions, *files)
 
 
 def make_certificate(folder, name):
-    """Make a certificate for this machine, signed by the authority: NAME.crt and NAME.key."""
+    """Create a localhost certificate signed by the CA: NAME.crt and NAME.key."""
     extensions = ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
     extensions += ["-addext", "extendedKeyUsage=serverAuth,clientAuth"]
     files = ["-keyout", f"{name}.key", "-out", f"{name}.csr"]
@@ -38,7 +38,7 @@ def make_certificate(folder, name):
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
-    """Return a folder with an authority and two certificates."""
+    """Return a directory with a CA and two certificates."""
     folder = tmp_path_factory.mktemp("certificates")
     make_authority(folder)
     make_certificate(folder, "node")
@@ -58,18 +58,18 @@ def options(folder, tmp_path):
     }
 
 
-def test_nodes_with_certificates_of_one_authority_form_a_cluster(start_node, options):
+def test_nodes_with_a_common_ca_form_a_cluster(start_node, options):
     node = start_node(**options)
     peer = start_node(peers=(node.address,), **options)
     assert peer.post("/increment?acks=2").json()["acks"] == 2
     assert node.count() == 1
 
 
-def test_only_a_node_with_a_certificate_may_send_messages(start_node, options):
+def test_internal_endpoints_require_a_certificate(start_node, options):
     node = start_node(**options)
     assert node.post("/internal/push").status_code == 403
     node.cert = (options["tls_cert"], options["tls_key"])
-    assert node.post("/internal/push").status_code == 401  # it still has to sign them
+    assert node.post("/internal/push").status_code == 401  # the signature is still missing
 
 
 def test_clients_can_be_required_to_have_a_certificate(start_node, options):
@@ -80,7 +80,7 @@ def test_clients_can_be_required_to_have_a_certificate(start_node, options):
     assert node.get("/count").ok
 
 
-def test_a_client_that_speaks_the_wrong_protocol_is_told_so(start_node, options):
+def test_wrong_scheme_gets_a_helpful_error(start_node, options):
     with connect(start_node(**options)) as client:
         client.sendall(b"GET /count HTTP/1.1\r\n\r\n")
         assert b"use https://" in client.recv(9999)
@@ -89,14 +89,14 @@ def test_a_client_that_speaks_the_wrong_protocol_is_told_so(start_node, options)
         assert b"use http://" in client.recv(9999)
 
 
-def test_a_key_that_other_users_can_read_is_refused(start_node, options):
+def test_key_that_other_users_can_read_is_rejected(start_node, options):
     os.chmod(options["tls_key"], 0o644)
     with pytest.raises(ValueError, match="accessible to other users"):
         start_node(**options)
 
 
 def test_new_certificates_are_used_without_a_restart(start_node, options, folder):
-    """The node notices new files.  If they do not belong together, it keeps the old ones."""
+    """The old certificate stays in use while the new one does not match the key."""
     node = start_node(**options)
 
     def read_certificate():
@@ -113,8 +113,8 @@ def test_new_certificates_are_used_without_a_restart(start_node, options, folder
     wait_until(lambda: read_certificate() == ("commonName", "new"))
 
 
-def test_check_asks_a_node_whatever_its_certificate_says(start_node, options, capsys):
-    """An orchestrator that restarts nodes must not do so because a certificate has expired."""
+def test_check_does_not_verify_the_certificate(start_node, options, capsys):
+    """An expired certificate must not make an orchestrator restart the node."""
     node = start_node(tls_client_auth="required", **options)
     arguments = [f"--port={node.node.server.port}", "--wait=60"]
     for name in ("tls_cert", "tls_key"):

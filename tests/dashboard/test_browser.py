@@ -1,4 +1,4 @@
-"""The web page of a node in a real browser: Chromium, which selenium controls."""
+"""The dashboard in Chromium, driven by Selenium."""
 
 import contextlib
 import os
@@ -26,7 +26,7 @@ FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable
 LAYOUTS = [(390, "light"), (390, "dark"), (1280, "light"), (1280, "dark")]
 LONG_NAME = "service.europe-west/" + "checkout." * 24
 
-# These scripts return a description of everything that looks wrong.
+# Each script returns a list of layout defects.
 
 FIND_OVERFLOWS = """
 const found = [];
@@ -48,8 +48,8 @@ const rows = [...document.querySelectorAll("#rows tr")];
 return rows.filter(row => row.offsetHeight > 49).map(row => row.innerText);
 """
 
-# The contrast is that of WCAG 2.2.
-FIND_PALE_TEXTS = """
+# Contrast as defined by WCAG 2.2.
+FIND_LOW_CONTRAST = """
 const parse = color => color.match(/[\\d.]+/g).map(Number);
 const light = ([red, green, blue]) => [red, green, blue].map(part => {
   part /= 255;
@@ -91,7 +91,7 @@ def browser():
 
 
 class Page:
-    """The page as a user sees it."""
+    """A page object for the dashboard."""
 
     def __init__(self, browser):
         self.browser = browser
@@ -101,14 +101,14 @@ class Page:
         wait_until(lambda: self.find("main").is_displayed())
 
     def open_url(self, url):
-        self.browser.get("about:blank")  # otherwise, another name would not load it again
+        self.browser.get("about:blank")  # changing only the fragment would not reload
         self.browser.get(url)
 
     def find(self, selector):
         return self.browser.find_element(CSS, selector)
 
     def use(self, selector, action):
-        """Call a function with an element, again if the page replaces it meanwhile."""
+        """Apply `action` to an element, retrying if the element goes stale."""
         while True:
             with contextlib.suppress(errors.StaleElementReferenceException):
                 return action(self.find(selector))
@@ -145,20 +145,20 @@ class Page:
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
-        # The chart is drawn again in the next frame.
+        # The chart is redrawn on the next frame.
         self.browser.execute_async_script(
             "const done = arguments[0]; requestAnimationFrame(() => setTimeout(done))"
         )
 
     def check_layouts(self):
-        """Check that all texts are readable on a desktop and on a telephone."""
+        """Check that all text is readable at desktop and phone widths."""
         for width, scheme in LAYOUTS:
             self.set_layout(width, scheme)
-            for script in (FIND_OVERFLOWS, FIND_BROKEN_ROWS, FIND_PALE_TEXTS):
+            for script in (FIND_OVERFLOWS, FIND_BROKEN_ROWS, FIND_LOW_CONTRAST):
                 assert self.browser.execute_script(script) == [], (width, scheme)
 
     def list_errors(self):
-        """Return what the console says about bugs, not about refused requests."""
+        """Return console errors other than failed requests."""
         messages = [entry["message"] for entry in self.browser.get_log("browser")]
         return [message for message in messages if "Failed to load resource" not in message]
 
@@ -173,14 +173,14 @@ def page(browser):
     assert errors == []
 
 
-def test_the_page_has_at_most_60_kilobytes():
+def test_dashboard_is_at_most_60_kb():
     assert len(HTML) <= 60_000
 
 
-# What the page shows in each state.
+# Display.
 
 
-def test_a_new_node_says_how_to_count(page, node):
+def test_empty_node_shows_example_commands(page, node):
     page.open(node)
     page.check_layouts()
     assert page.read("#name") == "Waiting for the first increment"
@@ -190,7 +190,7 @@ def test_a_new_node_says_how_to_count(page, node):
     assert page.list_names() == ["orders"]
 
 
-def test_a_wrong_name_in_the_address_leads_to_all_counters(page, node):
+def test_invalid_fragment_falls_back_to_all_counters(page, node):
     node.post("/increment/orders")
     page.open(node, "no/../name")
     page.wait_for("#name", "All counters")
@@ -211,7 +211,7 @@ def test_long_names_and_values_are_readable(page, node):
     page.wait_for("#value", f"{1000 * (1 - 2**53):,}")
 
 
-def test_5000_counters_are_sorted_filtered_and_turned_over(page, node):
+def test_5000_counters_can_be_sorted_filtered_and_paged(page, node):
     for start in range(0, 5000, 1000):
         names = range(start, start + 1000)
         node.post("/increments", json={f"user/{name:04}": name + 1 for name in names})
@@ -228,7 +228,7 @@ def test_5000_counters_are_sorted_filtered_and_turned_over(page, node):
     assert page.list_names() == [f"user/{number}" for number in range(1230, 1240)]
 
 
-def test_windows_are_bars(page, node):
+def test_windows_are_charted_as_bars(page, node):
     node.post("/increments", json={"visits": 88, "visits@1d:400": 5, "visits@1h": 3})
     page.open(node, "visits")
     page.wait_for("#facts", "today 5")
@@ -243,8 +243,8 @@ def test_windows_are_bars(page, node):
     page.check_layouts()
 
 
-def test_a_lost_peer_is_the_first_thing_one_sees(page, start_process):
-    """Then the whole page is grey when its own node is gone, and links to the others."""
+def test_banner_reports_a_dead_peer(page, start_process):
+    """If the dashboard's own node dies, the banner links to the survivors."""
     first = start_process()
     others = []
     for _ in range(2):
@@ -267,8 +267,8 @@ def test_a_lost_peer_is_the_first_thing_one_sees(page, start_process):
     page.wait_for("#problem", "This node has no live peers")
 
 
-def test_problem_moves_no_row_under_the_pointer(page, start_node, tmp_path):
-    """Otherwise it is the first thing one sees."""
+def test_banner_does_not_move_the_hovered_row(page, start_node, tmp_path):
+    """The layout shifts only after the pointer leaves the list."""
     folder = tmp_path / "disk"
     folder.mkdir()
     node = start_node(data=str(folder / "data"))
@@ -299,7 +299,7 @@ def test_problem_moves_no_row_under_the_pointer(page, start_node, tmp_path):
         ({"max_counters": 1}, "--max-counters"),
     ],
 )
-def test_the_page_says_what_an_operator_can_do(page, start_node, options, problem):
+def test_banner_is_actionable(page, start_node, options, problem):
     node = start_node(**options)
     node.post("/increment/orders")
     page.open(node)
@@ -307,12 +307,12 @@ def test_the_page_says_what_an_operator_can_do(page, start_node, options, proble
     page.check_layouts()
 
 
-# What users may change.
+# Editing.
 
 
 @pytest.fixture
 def guarded_node(start_node, tmp_path):
-    """Return a client of a node with three tokens, one of which may only read."""
+    """Return a client for a node with read, write and prefix-limited tokens."""
     tokens = "read see\nwrite change\nwrite part shop/\n"
     node = start_node(token_file=write_private(tmp_path / "tokens", tokens))
     node.headers["Authorization"] = "Bearer change"
@@ -321,7 +321,7 @@ def guarded_node(start_node, tmp_path):
 
 
 @pytest.mark.parametrize("token", ["see", "part"])
-def test_a_token_decides_what_the_page_offers(page, guarded_node, token):
+def test_controls_follow_token_permissions(page, guarded_node, token):
     page.open_url(f"http://{guarded_node.address}/#orders")
     page.wait_for("#sign-in", "This node requires a token")
     page.check_layouts()
@@ -341,7 +341,7 @@ def test_a_token_decides_what_the_page_offers(page, guarded_node, token):
     page.wait_for("#sign-in", "This node requires a token")
 
 
-def test_a_read_only_page_offers_no_changes(page, start_node):
+def test_read_only_dashboard_hides_controls(page, start_node):
     node = start_node(read_only_page=True)
     node.post("/increment/orders")
     page.open(node, "orders")
@@ -349,8 +349,8 @@ def test_a_read_only_page_offers_no_changes(page, start_node):
     assert not page.find("#edit").is_displayed()
 
 
-def test_the_button_under_the_pointer_stays_that_of_its_counter(page, node):
-    """Ten counters that belong above it wait until somebody wants to see them."""
+def test_rows_do_not_reorder_under_the_pointer(page, node):
+    """New counters stay hidden until the user asks for them."""
     node.post("/increments", json={"orders": 5, "views": 3})
     page.open(node)
     page.click("#edit")
@@ -369,7 +369,7 @@ def test_the_button_under_the_pointer_stays_that_of_its_counter(page, node):
     assert node.count("orders") == 5
 
 
-def test_a_new_value_is_set_only_after_a_question(page, node):
+def test_setting_a_value_requires_confirmation(page, node):
     node.post("/increment/shop/über uns?amount=1234")
     page.open(node)
     page.click(".pick")
@@ -385,7 +385,7 @@ def test_a_new_value_is_set_only_after_a_question(page, node):
     assert node.count("shop/über uns") == 70
 
 
-def test_the_page_can_be_used_with_the_keyboard(page, node):
+def test_keyboard_navigation(page, node):
     amounts = {f"counter-{number:02}": 99 - number for number in range(30)}
     node.post("/increments", json=amounts)
     page.open(node)
@@ -397,11 +397,11 @@ def test_the_page_can_be_used_with_the_keyboard(page, node):
     assert page.list_names() == ["counter-25"]
 
 
-# How the page talks to its node.
+# Networking.
 
 
 class Proxy(BaseHTTPRequestHandler):
-    """A proxy that shows the node at `address` under the path /counters/."""
+    """A reverse proxy that mounts the node at `address` under /counters/."""
 
     protocol_version = "HTTP/1.1"
     address = ""
@@ -428,7 +428,7 @@ class Proxy(BaseHTTPRequestHandler):
         pass
 
 
-def test_the_page_works_behind_a_proxy(page, node):
+def test_dashboard_works_behind_a_proxy(page, node):
     node.post("/increment/shop/orders")
     handler = type("ProxyOfNode", (Proxy,), {"address": node.address})
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as proxy:
@@ -444,8 +444,8 @@ def test_the_page_works_behind_a_proxy(page, node):
     assert node.count("shop/orders") == 2
 
 
-def test_an_open_page_sends_at_most_two_requests_in_a_second(page, node):
-    """After it has loaded everything once.  It sends none while it is hidden."""
+def test_polling_is_limited_to_two_requests_per_second(page, node):
+    """The initial load is exempt, and a hidden tab does not poll at all."""
     node.post("/increment/orders")
     page.open(node, "orders")
     page.wait_for("#about", " MB")  # this is loaded last

@@ -1,0 +1,58 @@
+"""Samples counter values for the dashboard's charts."""
+
+from collections import deque
+
+from counter.cluster.joining import Readiness
+from counter.crdt.store import CounterStore
+from counter.runtime.config import Clock
+
+STEP_S = 10  # the sampling interval
+MAX_SAMPLES = 360  # per counter: one hour
+MAX_COUNTERS = 500  # bounds the samples to about 7 MB
+TOTAL = ""  # the sum of all plain counters; windows would make it drop as they expire
+
+
+class History:
+    """The last hour of values for the most recently changed counters.
+
+    Attributes:
+        samples: Values by counter name, oldest first, with the most recently changed counter
+            last. It is replaced rather than mutated, so any thread may read it.
+    """
+
+    def __init__(self, store: CounterStore, clock: Clock, readiness: Readiness) -> None:
+        self.samples: dict[str, tuple[int, ...]] = {}
+        self._store = store
+        self._clock = clock
+        self._readiness = readiness
+        self._step = 0  # the time of the latest sample, in units of STEP_S
+        self._values: dict[str, int] = {}  # every counter's value at that time
+        self._store_version: object = None
+
+    def sweep(self) -> None:
+        """Take a sample if one is due. Call this about once a second, from one thread."""
+        step = int(self._clock() // STEP_S)
+        if step == self._step or self._readiness.is_joining:  # catching up is not traffic
+            return
+        self._step = step
+        samples = self.samples.copy()
+        for name, old_value in self._refresh_values():
+            samples[name] = samples.pop(name, (old_value,))
+        self.samples = {
+            name: (*samples[name][1 - MAX_SAMPLES :], self._values[name])
+            for name in list(samples)[-MAX_COUNTERS:]
+            if name in self._values  # it may have expired or been deleted
+        }
+
+    def _refresh_values(self) -> list[tuple[str, int]]:
+        """Reread the store. Returns (name, old value) for up to MAX_COUNTERS changes."""
+        version = (self._store.vector(), self._store.sizes())
+        if version == self._store_version:
+            return []
+        self._store_version = version
+        # Scanning a copy lets increments continue in the meantime.
+        new = self._store.values()
+        new[TOTAL] = sum(value for name, value in new.items() if "@" not in name)
+        old, self._values = self._values or new, new
+        changed = (name for name, value in new.items() if value != old.get(name, 0))
+        return [(name, old.get(name, 0)) for name in deque(changed, maxlen=MAX_COUNTERS)]

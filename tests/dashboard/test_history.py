@@ -1,0 +1,102 @@
+"""GET /history: samples from the last hour."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from counter.crdt.store import CounterStore
+from counter.dashboard import history
+from counter.dashboard.history import STEP_S, History
+from tests.helpers import wait_until
+
+
+class Recording:
+    """Chart history driven by a manual clock."""
+
+    def __init__(self, is_joining=False):
+        self.now = 1e9
+        self.counter = CounterStore()
+        self.readiness = SimpleNamespace(is_joining=is_joining)
+        self.history = History(self.counter, lambda: self.now, self.readiness)
+        self.history.sweep()
+
+    def count(self, **amounts):
+        """Increment some counters, then advance to the next sample."""
+        for name, amount in amounts.items():
+            self.counter.increment(name, amount, self.now)
+        self.pass_step()
+
+    def pass_step(self):
+        self.now += STEP_S
+        self.history.sweep()
+
+
+@pytest.fixture
+def recording():
+    return Recording()
+
+
+def test_history_starts_with_the_value_before_the_first_change(recording):
+    recording.count(visits=3)
+    recording.count()
+    recording.count(visits=-5, orders=1)
+    assert recording.history.samples == {
+        "visits": (0, 3, 3, -2),
+        "orders": (0, 1),
+        "": (0, 3, 3, -1),
+    }
+
+
+def test_repeated_sweeps_add_one_sample(recording):
+    recording.count(visits=1)
+    recording.counter.increment("visits", 1, recording.now)
+    recording.history.sweep()
+    assert recording.history.samples["visits"] == (0, 1)
+
+
+def test_windows_are_not_in_the_sum(recording):
+    """Otherwise the sum would drop whenever a window expires."""
+    recording.count(**{"visits@1s:1": 5})
+    assert list(recording.history.samples.values()) == [(0, 5)]
+    recording.counter.expire(recording.now + 1000, {})
+    recording.count()
+    assert recording.history.samples == {}
+
+
+def test_initial_sync_does_not_appear_as_traffic():
+    recording = Recording(is_joining=True)
+    recording.count(visits=1000)
+    recording.readiness.is_joining = False
+    recording.pass_step()
+    recording.count(visits=1)
+    assert recording.history.samples["visits"] == (1000, 1001)
+
+
+def test_only_recently_changed_counters_have_a_history(recording, monkeypatch):
+    monkeypatch.setattr(history, "MAX_COUNTERS", 5)
+    monkeypatch.setattr(history, "MAX_SAMPLES", 8)
+    for number in range(5):
+        recording.counter.increment(f"counter-{number}", 1, recording.now)
+    recording.count(visits=1)
+    assert len(recording.history.samples) == 5
+    assert "counter-0" not in recording.history.samples
+    recording.count(**{"counter-0": 1})
+    assert recording.history.samples["counter-0"] == (1, 2)
+    for _ in range(8):
+        recording.count()
+    assert recording.history.samples["visits"] == (1,) * 8
+
+
+def test_history_endpoint_returns_samples(start_node, monkeypatch):
+    monkeypatch.setattr(history, "STEP_S", 0.1)
+    node = start_node()
+
+    def count_until_it_is_recorded():
+        node.post("/increment/über uns/heute")
+        return node.get("/history/über uns/heute").json()["values"]
+
+    wait_until(count_until_it_is_recorded)
+    body = node.get("/history/other").json()
+    assert body["values"] == []
+    assert body["sum"] != []
+    assert body["latest"]["über uns/heute"] == body["latest"][""]
