@@ -83,6 +83,8 @@ def handle_request(app: AppContext, head: RequestHead, connection: RequestHandle
         response = error.to_response()
     except NotCounted as error:
         response = increments.to_http_error(error).to_response()
+    except MemoryError:
+        raise  # a write may be half applied, so the node has to exit
     except Exception:
         log.exception("request failed: method=%s path=%s", head.method, head.path)
         response = HttpError(500, "internal error; see the node's log").to_response()

@@ -84,7 +84,7 @@ def check_readiness(request: Request) -> Response:
         raise stopping()
     if app.readiness.is_joining:
         addresses = ", ".join(app.readiness.waiting_for)
-        detail = f"this node is not ready: it waits for {addresses}; its log tells more"
+        detail = f"this node is not ready: waiting for {addresses}; see its log for details"
         raise HttpError(503, detail, cause="not-ready")
     fields: dict[str, object] = {"status": "ready", "alone": not app.membership.known()}
     if app.store is not None:

@@ -157,7 +157,10 @@ class Server(ThreadingHTTPServer):
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log bugs only. The base class prints a traceback whenever a client disconnects."""
-        if not isinstance(sys.exc_info()[1], OSError):
+        error = sys.exc_info()[1]
+        if isinstance(error, MemoryError):
+            raise error  # reaches the supervisor through threading.excepthook
+        if not isinstance(error, OSError):
             log.exception("connection failed: client=%s", client_address[0])
 
 

@@ -23,9 +23,9 @@ def test_out_of_bounds_increment_is_rejected(node):
     """The error includes the current value. An amount of 0 only checks the bounds."""
     assert node.post("/increment/seats?amount=10&max=10").status_code == 200
     for query in ("max=10", "amount=-1&min=10", "amount=0&min=11"):
-        refused = node.post(f"/increment/seats?{query}")
-        assert get_problem(refused) == (409, "out-of-bounds")
-        assert refused.json()["count"] == 10
+        response = node.post(f"/increment/seats?{query}")
+        assert get_problem(response) == (409, "out-of-bounds")
+        assert response.json()["count"] == 10
     assert node.post("/increment/seats?amount=0&max=10").json() == {
         "name": "seats",
         "count": 10,
@@ -37,8 +37,8 @@ def test_full_node_still_increments_existing_counters(start_node):
     """A batch that needs a new counter is rejected as a whole."""
     node = start_node(max_counters=1)
     node.post("/increment/a")
-    refused = node.post("/increments", json={"a": 1, "b": 1})
-    assert get_problem(refused) == (507, "counters-full")
+    response = node.post("/increments", json={"a": 1, "b": 1})
+    assert get_problem(response) == (507, "counters-full")
     assert node.post("/increment/a").json()["count"] == 2
 
 
@@ -57,9 +57,9 @@ def test_increment_counts_even_if_the_client_disconnects(node):
 
 
 def test_invalid_batch_changes_nothing_and_names_the_bad_entry(node):
-    refused = node.post("/increments", json={"visits": 1, "clicks": 0})
-    assert refused.status_code == 400
-    assert refused.json()["detail"].startswith("clicks: ")
+    response = node.post("/increments", json={"visits": 1, "clicks": 0})
+    assert response.status_code == 400
+    assert response.json()["detail"].startswith("clicks: ")
     assert node.get("/counts").json()["counts"] == {}
 
 
@@ -139,9 +139,9 @@ def test_uuid7_older_than_the_idempotency_window_is_rejected(start_node):
 def test_key_limit_asks_the_client_to_retry_later(start_node):
     node = start_node(max_idempotency_keys=1)
     node.post("/increment", headers={"Idempotency-Key": "first"})
-    refused = node.post("/increment", headers={"Idempotency-Key": "second"})
-    assert get_problem(refused) == (503, "keys-full")
-    assert refused.headers["Retry-After"] == "60"
+    response = node.post("/increment", headers={"Idempotency-Key": "second"})
+    assert get_problem(response) == (503, "keys-full")
+    assert response.headers["Retry-After"] == "60"
     assert node.post("/increment", headers={"Idempotency-Key": "first"}).status_code == 200
 
 

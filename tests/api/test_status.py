@@ -112,7 +112,7 @@ def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
     port = f"--port={node.node.server.port}"
     run_check([port])
     assert capsys.readouterr().out == '{"status": "alive"}\n'
-    with pytest.raises(OSError, match=f"it waits for {CLOSED_PORT}"):
+    with pytest.raises(OSError, match=f"waiting for {CLOSED_PORT}"):
         run_check([port, "--wait=0.1"])
     with pytest.raises(OSError, match=f"no response from http://{CLOSED_PORT}/healthz"):
         run_check(["--port=1"])

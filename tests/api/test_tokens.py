@@ -50,9 +50,9 @@ def test_token_permissions_are_enforced(node, token, read, write, write_shop):
 
 
 def test_missing_token_gets_a_challenge(node):
-    refused = node.get("/count")
-    assert refused.headers["WWW-Authenticate"] == 'Bearer realm="counter"'
-    assert "Authorization: Bearer TOKEN" in refused.json()["detail"]
+    response = node.get("/count")
+    assert response.headers["WWW-Authenticate"] == 'Bearer realm="counter"'
+    assert "Authorization: Bearer TOKEN" in response.json()["detail"]
 
 
 def test_some_paths_need_no_token(node):

@@ -295,7 +295,7 @@ def test_banner_does_not_move_the_hovered_row(page, start_node, tmp_path):
 @pytest.mark.parametrize(
     "options, problem",
     [
-        ({"peers": ("127.0.0.1:1",)}, "it waits for 127.0.0.1:1"),
+        ({"peers": ("127.0.0.1:1",)}, "waiting for 127.0.0.1:1"),
         ({"max_counters": 1}, "--max-counters"),
     ],
 )

@@ -27,6 +27,15 @@ process.POLL_INTERVAL_S = 0.01
 counter_server.STOP_TIMEOUT_S = 0
 Server.service_actions = lambda self: threading.Event().wait()
 """
+RUN_OUT_OF_MEMORY_IN_A_WRITE = """
+import socket
+counter_server.CounterStore.increment = lambda *args, **kwargs: bytes(2**60)
+def send_a_write(self):
+    with socket.create_connection(self.server_address) as client:
+        client.sendall(b"POST /increment HTTP/1.0\\r\\n\\r\\n")
+    Server.service_actions = original
+original, Server.service_actions = Server.service_actions, send_a_write
+"""
 RUN_OUT_OF_THREADS = "threading.stack_size(2**60)"
 
 
@@ -59,8 +68,8 @@ def test_missing_dependency_is_reported_in_one_line():
 
 @pytest.mark.parametrize(
     "fault",
-    [CRASH_A_THREAD, HANG_THE_ACCEPT_LOOP, RUN_OUT_OF_THREADS],
-    ids=["crash", "hang", "no-threads"],
+    [CRASH_A_THREAD, HANG_THE_ACCEPT_LOOP, RUN_OUT_OF_MEMORY_IN_A_WRITE, RUN_OUT_OF_THREADS],
+    ids=["crash", "hang", "no-memory", "no-threads"],
 )
 def test_node_exits_with_an_error_when_a_thread_fails(fault):
     script = [
