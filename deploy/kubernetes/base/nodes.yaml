@@ -90,7 +90,8 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
-          # Sized for a node at its default limits for counters, idempotency keys and connections.
+          # Sized for a node at its default limits for counters, idempotency keys and connections,
+          # with up to a million windows. See "Capacity" in docs/operations.md.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 1.5Gi}
