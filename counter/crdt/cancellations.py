@@ -19,13 +19,12 @@ class CancellationLog:
     bring the duplicate back at any time.
 
     Attributes:
-        end: The position of the latest addition. Positions start at 1 and are never reused.
-        digest: A 64-bit hash of the set that does not depend on the order.
+        summary: The position of the latest addition, and an order-independent 64-bit hash of
+            the set. Positions start at 1 and are never reused. Any thread may read this.
     """
 
     def __init__(self) -> None:
-        self.end = 0
-        self.digest = 0
+        self.summary = (0, 0)
         self._packed: list[bytes] = []  # serialized, which takes a quarter of the memory
         self._positions = array("q")  # parallel to _packed
         self._by_cancelled_dot = HashIndex()
@@ -39,14 +38,15 @@ class CancellationLog:
         if cancellation.kept in self._kept_instead_of(cancellation.cancelled):
             return False
         packed = marshal.dumps(tuple(cancellation))
-        self.end += 1
-        self.digest ^= _hash(cancellation)
+        end, digest = self.summary
+        position = end + 1
+        self.summary = (position, digest ^ _hash(cancellation))
         self._packed.append(packed)
-        self._positions.append(self.end)
+        self._positions.append(position)
         self._by_cancelled_dot.add(cancellation.cancelled, packed)
         expires_at = max(expiry_time(counter) for counter, _ in cancellation.batch)
         if expires_at < math.inf:
-            self._expiring.add(expires_at, self.end)
+            self._expiring.add(expires_at, position)
         return True
 
     def implies(self, cancellation: Cancellation) -> bool:
@@ -66,7 +66,8 @@ class CancellationLog:
                 return page, self._positions[index] - 1
             page.append(_unpack(self._packed[index]))
             limit -= len(page[-1].batch)
-        return page, self.end
+        end, _ = self.summary
+        return page, end
 
     def expire(self, horizon: float, limit: int) -> list[Cancellation]:
         """Remove and return up to `limit` cancellations whose windows have all expired."""
@@ -77,7 +78,8 @@ class CancellationLog:
             packed = self._packed.pop(index)
             cancellation = _unpack(packed)
             self._by_cancelled_dot.remove(cancellation.cancelled, packed)
-            self.digest ^= _hash(cancellation)
+            end, digest = self.summary
+            self.summary = (end, digest ^ _hash(cancellation))
             expired.append(cancellation)
         return expired
 

@@ -273,6 +273,16 @@ def test_subscriber_wakes_only_for_its_own_counter():
     callback.assert_called_once()
 
 
+def test_heartbeats_can_read_the_summary_during_a_merge():
+    store, peer = create_pair()
+    peer.increment("a", 1, NOW)
+    seen = []
+    # Subscribers run inside the merge, so this would deadlock if it needed the lock.
+    store.subscribe(lambda: seen.append((store.vector(), store.cancellation_log())))
+    send_changes(peer, store)
+    assert seen == [(peer.vector(), peer.cancellation_log())]
+
+
 def test_unsubscribe():
     store, callback = CounterStore(), Mock()
     store.subscribe(callback, "a")
