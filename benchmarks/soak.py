@@ -35,6 +35,8 @@ from tqdm import tqdm
 PAGES = [f"views/blog/{number}/@1d:400" for number in range(2000)]
 POPULARITY = list(itertools.accumulate(1 / rank for rank in range(1, len(PAGES) + 1)))
 VIEWS_PER_SECOND = 500
+ORDER_THREADS = 8
+MIN_PAUSE_S = 0.02  # lets a kill take orders_lock even while orders are catching up
 SAMPLE_INTERVAL_S = 10
 FAULT_INTERVAL_S = 300
 MAX_MEMORY_GROWTH = 0.10
@@ -66,7 +68,7 @@ class Workload:
     def repeat(self, recipe: Callable[[], None], stopped: threading.Event) -> None:
         """Run a recipe once a second until `stopped`, catching up after any delay."""
         for due in itertools.count(time.monotonic()):
-            if stopped.wait(due - time.monotonic()):
+            if stopped.wait(max(due - time.monotonic(), MIN_PAUSE_S)):
                 return
             try:
                 recipe()
@@ -75,10 +77,9 @@ class Workload:
                 self.errors.append(error)
 
     def _place_orders(self) -> None:
-        for _ in range(self._orders_per_second):
-            with self.orders_lock:
-                self._counters.increment("orders")
-            self.expected["orders"] += 1
+        with self.orders_lock, ThreadPoolExecutor(ORDER_THREADS) as pool:
+            for _ in pool.map(self._counters.increment, ["orders"] * self._orders_per_second):
+                self.expected["orders"] += 1
 
     def _view_pages(self) -> None:
         for page in random.choices(PAGES, cum_weights=POPULARITY, k=VIEWS_PER_SECOND):
