@@ -53,6 +53,7 @@ def count_buffered(counters, name):
 
 
 @pytest.mark.heavy
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(RUNS))
 def test_20_000_increments_count_exactly(seed):
     workloads = [count_singly, count_with_redelivery, count_in_batches, count_buffered] * 2
