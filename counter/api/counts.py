@@ -38,7 +38,7 @@ def read_count(request: Request) -> Response:
 
 def wait_for_increments(app: AppContext, dots: list[Dot], timeout_s: float) -> None:
     """Wait until this node has applied the given increments. Raises HttpError on timeout."""
-    if not app.waiters.wait(lambda: all(map(app.counter.has_applied, dots)), timeout_s):
+    if not app.waiters.wait(lambda: all(map(app.store.has_applied, dots)), timeout_s):
         detail = "this node has not received that increment within the timeout"
         raise _timeout_error(app, detail, cause="not-arrived")
 
@@ -84,9 +84,9 @@ def describe_counter(app: AppContext, name: str, last: int | None) -> dict[str, 
     """Return a counter's response fields, including its `last` windows if it has any."""
     now = app.now()
     if "@" not in name:
-        return {"name": name, "count": app.counter.value(name, now)}
+        return {"name": name, "count": app.store.value(name, now)}
     windows = []
-    for start_s, value in app.counter.windows(name, last or 1, now):
+    for start_s, value in app.store.windows(name, last or 1, now):
         start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(start_s))
         windows.append((start, value))
     start, count = windows[-1]
@@ -110,12 +110,12 @@ def list_counts(request: Request) -> Response:
     if order == "value":
         if "start" in query:
             raise HttpError(400, "start requires order=name: values change between pages")
-        values = app.counter.list_largest(prefix, limit, app.now())
+        values = app.store.list_largest(prefix, limit, app.now())
     else:
         start = query.get("start", "")
         if "start" in query:
             parameters.check_name(start)
-        values, next_name = app.counter.list_by_name(prefix, start, limit, app.now())
+        values, next_name = app.store.list_by_name(prefix, start, limit, app.now())
     return json_response({"counts": values, "next": next_name} | _joining_flag(app))
 
 
@@ -146,7 +146,7 @@ def _events(request: Request) -> Stream:
         # The token file can change while the stream is open.
         while not app.waiters.is_closed and app.tokens.find_grant(request.head.headers):
             # Subscribe before reading the value, or a change between the two would be missed.
-            app.counter.subscribe(changed.set, name)
+            app.store.subscribe(changed.set, name)
             fields = describe_counter(app, name, last=None) | _joining_flag(app)
             event = b""
             if fields != sent_fields:
@@ -161,4 +161,4 @@ def _events(request: Request) -> Stream:
             changed.wait(CHECK_INTERVAL_S)
             changed.clear()
     finally:
-        app.counter.unsubscribe(changed.set, name)
+        app.store.unsubscribe(changed.set, name)

@@ -65,10 +65,10 @@ def increment(request: Request) -> Response:
         at = parameters.parse_event_time(request.query["at"], [name], now)
     try:
         if amount == 0:  # the client only asks whether the counter is within the bounds
-            value = app.counter.value(name, at)
+            value = app.store.value(name, at)
             bounds.check(value, amount)
             return json_response({"name": name, "count": value})
-        result = app.counter.increment(name, amount, now, key, bounds, at=at)
+        result = app.store.increment(name, amount, now, key, bounds, at=at)
     except OutOfBounds as error:
         detail = "the new count would be below min or above max"
         headers = _retry_after(name, at, now)
@@ -88,7 +88,7 @@ def increment_many(request: Request) -> Response:
     now = at = app.now()
     if "at" in request.query:
         at = parameters.parse_event_time(request.query["at"], amounts, now)
-    result = app.counter.increment_many(amounts, now, key, at=at)
+    result = app.store.increment_many(amounts, now, key, at=at)
     return _acknowledge(app, result, wait, {"counts": result.values})
 
 
@@ -103,14 +103,14 @@ def reset(request: Request) -> Response:
     key = _admit_write(request, [name])
     _require_current_counts(app)
 
-    result = app.counter.reset(name, value, app.now(), key)
+    result = app.store.reset(name, value, app.now(), key)
     return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
 
 
 def show_increment(request: Request) -> Response:
     """GET /increments/ID: report whether this node has applied an increment."""
     dot = parameters.parse_dot(request.name)
-    if not request.app.counter.has_applied(dot):
+    if not request.app.store.has_applied(dot):
         raise HttpError(404, "this node has not received that increment")
     return json_response({"id": format_increment_id(dot), "applied": True})
 
@@ -194,7 +194,7 @@ def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:
     acks = parameters.parse_integer(query, "acks", MAX_ACKS)
     durable = parameters.parse_choice(query, "durable", ("false", "true")) == "true"
     timeout_s = parameters.parse_timeout(query, ("acks", "durable"))
-    if durable and (app.store is None or app.config.fsync == "never"):
+    if durable and (app.writer is None or app.config.fsync == "never"):
         raise HttpError(400, "durable requires a node with --data and --fsync always")
     return WaitOptions(acks, durable, timeout_s)
 
@@ -211,8 +211,8 @@ def _acknowledge(
     status = 200
     if wait is not None:
         deadline = time.monotonic() + wait.timeout_s
-        if wait.durable and app.store is not None:
-            fields["durable"] = app.store.wait_until_saved(result.dot, wait.timeout_s)
+        if wait.durable and app.writer is not None:
+            fields["durable"] = app.writer.wait_until_saved(result.dot, wait.timeout_s)
             if not fields["durable"]:
                 status = 202
         if wait.acks is not None:

@@ -30,8 +30,8 @@ def show_peers(request: Request) -> Response:
     """GET /peers: describe this node and its peers, optionally with one counter's value."""
     app, query = request.app, request.query
     data = None
-    if app.store is not None:
-        data = app.store.status()._asdict()
+    if app.writer is not None:
+        data = app.writer.status()._asdict()
     own = app.membership.own
     description = {
         "id": own.id,
@@ -46,7 +46,7 @@ def show_peers(request: Request) -> Response:
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
         check_name(query["count"])
-        fields["count"] = app.counter.value(query["count"], app.now())
+        fields["count"] = app.store.value(query["count"], app.now())
     return json_response(fields)
 
 
@@ -87,8 +87,8 @@ def check_readiness(request: Request) -> Response:
         detail = f"this node is not ready: waiting for {addresses}; see its log for details"
         raise HttpError(503, detail, cause="not-ready")
     fields: dict[str, object] = {"status": "ready", "alone": not app.membership.known()}
-    if app.store is not None:
-        fields["data"] = "ok" if app.store.status().ok else "failing"
+    if app.writer is not None:
+        fields["data"] = "ok" if app.writer.status().ok else "failing"
     return json_response(fields)
 
 

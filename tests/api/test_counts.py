@@ -52,7 +52,7 @@ def clock(monkeypatch):
 
 
 def test_series_returns_current_and_recent_windows(clock, node):
-    node.node.counter.increment("visits@1d:2", 5, clock.now - 86_400)
+    node.node.store.increment("visits@1d:2", 5, clock.now - 86_400)
     node.post("/increment/visits@1d:2?amount=3")
     reply = node.get("/count/visits@1d:2?last=3").json()
     assert reply["count"] == 3

@@ -15,7 +15,7 @@ MAX_AMOUNT = 2**53 - 1
 
 def test_counts_do_not_overflow(node):
     for _ in range(2**12):
-        node.node.counter.increment("visits", MAX_AMOUNT, NOW)
+        node.node.store.increment("visits", MAX_AMOUNT, NOW)
     assert node.count("visits") == 2**12 * MAX_AMOUNT
 
 

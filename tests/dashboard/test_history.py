@@ -15,15 +15,15 @@ class Recording:
 
     def __init__(self, is_joining=False):
         self.now = 1e9
-        self.counter = CounterStore()
+        self.store = CounterStore()
         self.readiness = SimpleNamespace(is_joining=is_joining)
-        self.history = History(self.counter, lambda: self.now, self.readiness)
+        self.history = History(self.store, lambda: self.now, self.readiness)
         self.history.sweep()
 
     def count(self, **amounts):
         """Increment some counters, then advance to the next sample."""
         for name, amount in amounts.items():
-            self.counter.increment(name, amount, self.now)
+            self.store.increment(name, amount, self.now)
         self.pass_step()
 
     def pass_step(self):
@@ -49,7 +49,7 @@ def test_history_starts_with_the_value_before_the_first_change(recording):
 
 def test_repeated_sweeps_add_one_sample(recording):
     recording.count(visits=1)
-    recording.counter.increment("visits", 1, recording.now)
+    recording.store.increment("visits", 1, recording.now)
     recording.history.sweep()
     assert recording.history.samples["visits"] == (0, 1)
 
@@ -58,7 +58,7 @@ def test_windows_are_not_in_the_sum(recording):
     """Otherwise the sum would drop whenever a window expires."""
     recording.count(**{"visits@1s:1": 5})
     assert list(recording.history.samples.values()) == [(0, 5)]
-    recording.counter.expire(recording.now + 1000, {})
+    recording.store.expire(recording.now + 1000, {})
     recording.count()
     assert recording.history.samples == {}
 
@@ -76,7 +76,7 @@ def test_only_recently_changed_counters_have_a_history(recording, monkeypatch):
     monkeypatch.setattr(history, "MAX_COUNTERS", 5)
     monkeypatch.setattr(history, "MAX_SAMPLES", 8)
     for number in range(5):
-        recording.counter.increment(f"counter-{number}", 1, recording.now)
+        recording.store.increment(f"counter-{number}", 1, recording.now)
     recording.count(visits=1)
     assert len(recording.history.samples) == 5
     assert "counter-0" not in recording.history.samples

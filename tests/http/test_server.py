@@ -134,7 +134,7 @@ def test_streams_leave_room_for_other_requests(send):
 
 
 @pytest.mark.parametrize("data", PARTIAL_REQUESTS)
-def test_incomplete_request_metrics_out(send, monkeypatch, data):
+def test_incomplete_request_times_out(send, monkeypatch, data):
     client = send(data)
     monkeypatch.setitem(connections.TIMEOUTS_S, Phase.READING, 0)
     assert read_status(client) == 408

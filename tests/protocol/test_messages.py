@@ -118,7 +118,7 @@ def test_a_strange_request_from_a_buggy_peer_does_no_harm(message, step):
             assert decode(encode(response), type(response.message)) == response
             peer = network.start("h2:1", ["h1:1"])
             assert network.run(9, network.counts_agree) < 9
-            assert peer.counter.value("own", NOW) == 5
+            assert peer.store.value("own", NOW) == 5
 
 
 @pytest.mark.parametrize("step", [9, pytest.param(1, marks=pytest.mark.heavy)])

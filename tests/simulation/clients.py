@@ -104,7 +104,7 @@ class Clients:
             if rng.random() < 0.25:
                 self._send(request)  # a proxy gets no response, and retries without saying so
             nodes = self._running_nodes()
-            homes = [node for node in nodes if request.is_home((str(node.counter.replica), 0))]
+            homes = [node for node in nodes if request.is_home((str(node.store.replica), 0))]
             dot = self._send(request, homes[0] if homes and rng.random() < 0.85 else None)
             if rng.random() < 0.05:
                 continue  # the response is lost and the client gives up, ending the session
@@ -141,7 +141,7 @@ class Clients:
         needs_time = request.key is not None or SERIES in request.amounts
         if node is None or (needs_time and not node.has_right_time):
             return None
-        store, now = node.counter, node.now()
+        store, now = node.store, node.now()
         try:
             if request.is_reset:
                 [(name, value)] = request.amounts.items()
@@ -171,7 +171,7 @@ class Clients:
         erases: set[Dot] = set()
         builds_on: set[Dot] = set()
         if request.is_reset:
-            stable = node.counter._stable or {}
+            stable = node.store._stable or {}
             for dot, earlier in self._applied(node).items():
                 if earlier.counter in request.amounts:
                     erases |= {dot, *earlier.erases}
@@ -231,13 +231,13 @@ class Clients:
         assert actual == expected, f"got {actual}, expected {expected}"
 
     def _applied(self, node: Node) -> dict[Dot, Increment]:
-        vector = node.counter.vector()
+        vector = node.store.vector()
         increments = self._increments.items()
         return {dot: each for dot, each in increments if dot[1] <= vector.get(dot[0], 0)}
 
     def _duplicates(self, node: Node) -> set[Dot]:
         """Return the last dots of the batches that must not count on a node."""
-        store = node.counter
+        store = node.store
         duplicates: set[Dot] = set()
         withdrawn: set[Dot] = set()
         for request in self._keyed:
@@ -258,8 +258,8 @@ class Clients:
 def read_values(node: Node) -> dict[str, int]:
     """Return a node's plain counters and, if it knows the time, its readable windows."""
     now = node.now()
-    values = {name: node.counter.value(name, now) for name in PLAIN_NAMES}
+    values = {name: node.store.value(name, now) for name in PLAIN_NAMES}
     if node.has_right_time:
-        for start, value in node.counter.windows(SERIES, parse_series(SERIES).keep + 1, now):
+        for start, value in node.store.windows(SERIES, parse_series(SERIES).keep + 1, now):
             values[resolve_name(SERIES, start)] = value
     return values

@@ -64,12 +64,12 @@ class Node(Process):
         self.unreplicated: int | None = None  # set by a graceful shutdown
 
         rng = network.rng
-        self.counter = CounterStore(
+        self.store = CounterStore(
             key_window_s=config.idempotency_window,
             new_replica=lambda: new_replica(rng.getrandbits),
         )
         for change in file.changes:
-            self.counter.merge(change)
+            self.store.merge(change)
         previous = RestartState.from_metadata(file.metadata, is_copy=file.is_copy)
         self.clock = ClusterClock(lambda: network.now, self.wall, previous.horizon)
         seeds, transport = Seeds(config.peers), VirtualTransport(network, address)
@@ -80,7 +80,7 @@ class Node(Process):
         )
         self.replicator = Replicator(
             config,
-            self.counter,
+            self.store,
             self.membership,
             self.readiness,
             self.rpc,
@@ -114,7 +114,7 @@ class Node(Process):
         return self.clock.now()
 
     def increment(self, name: str = "a", amount: int = 1) -> Dot:
-        dot = self.counter.increment(name, amount, self.now()).dot
+        dot = self.store.increment(name, amount, self.now()).dot
         self.push_soon()
         return dot
 
@@ -124,7 +124,7 @@ class Node(Process):
     def save(self) -> DataFile:
         """Return what the node's data file would contain now."""
         state = RestartState.capture(self.membership.members(), self.clock.horizon())
-        return DataFile(list(self.counter.dump()), state.to_metadata())
+        return DataFile(list(self.store.dump()), state.to_metadata())
 
     def stop(self) -> None:
         """Start a graceful shutdown, which takes some virtual time."""
@@ -296,7 +296,7 @@ class Network(Scheduler):
 
     def counts_agree(self) -> bool:
         """Return whether all nodes have the same increments and cancellations."""
-        stores = [node.counter for node in self.alive()]
+        stores = [node.store for node in self.alive()]
         if any(store.vector() != stores[0].vector() for store in stores):
             return False
         # A node whose expiry horizon lags still has cancellations for unreadable windows.

@@ -266,12 +266,12 @@ class Simulation:
             self.await_ready(self.start(machine))
         self.await_agreement()
         for node in self.network.alive():
-            assert all(map(node.counter.has_applied, dots)), "a rolling restart lost counts"
+            assert all(map(node.store.has_applied, dots)), "a rolling restart lost counts"
 
     def boot_in_isolation(self) -> None:
         """Reboot a machine from its file, with a wrong clock and without a network."""
         machine = self.wrong_clock
-        self.node_on(machine).counter.increment(HOURLY, 1, EPOCH_S)
+        self.node_on(machine).store.increment(HOURLY, 1, EPOCH_S)
         self.network.shut_down(machine.address)
         self.network.partition([machine.address])
         self.set_clock()
@@ -285,7 +285,7 @@ class Simulation:
     def cycle_wrong_clock(self) -> None:
         """Restart the machine with the wrong clock at new addresses, then remove it."""
         machine = self.wrong_clock
-        self.node_on(machine).counter.increment(HOURLY, 1, EPOCH_S)
+        self.node_on(machine).store.increment(HOURLY, 1, EPOCH_S)
         self.network.shut_down(machine.address)
         self.set_clock()
         for _ in self.machines:
@@ -320,11 +320,11 @@ class Simulation:
 
     def await_agreement(self) -> None:
         """Wait until all nodes agree on the members and the counts."""
-        before = {node: node.counter.vector() for node in self.network.alive()}
+        before = {node: node.store.vector() for node in self.network.alive()}
         took_s = self.network.run(SETTLE_S, self.network.is_healthy, step_s=1.0)
         assert took_s < inf, "the nodes do not converge"
         for node, vector in before.items():
-            assert all(map(node.counter.has_applied, vector.items())), "increments were lost"
+            assert all(map(node.store.has_applied, vector.items())), "increments were lost"
         self.check(self.network.alive())
 
     # Invariants.
@@ -341,16 +341,16 @@ class Simulation:
 
     def check_acks(self, node: Node, processes: dict[str, Node]) -> None:
         """Peers have applied whatever the node believes they have acknowledged."""
-        dot = node.counter.last_dot()
+        dot = node.store.last_dot()
         for peer in node.membership.active():
             if dot and node.replicator.count_unacked(peer.id) == 0:
-                assert processes[peer.id].counter.has_applied(dot), "an ack was made up"
+                assert processes[peer.id].store.has_applied(dot), "an ack was made up"
 
     def check_writers(self) -> None:
         """No two nodes write to the same replica, or are entitled to do so later."""
         writers: list[str] = []
         for node in self.network.alive():
-            replicas = {node.counter.replica, *node.counter._released}
+            replicas = {node.store.replica, *node.store._released}
             writers += [replica for replica in replicas if replica]
         assert len(set(writers)) == len(writers), "a replica has two writers"
 
@@ -381,7 +381,7 @@ class Simulation:
         """Once the wrong clock is gone, it has left no trace."""
         for node in self.network.alive():
             assert node.has_right_time, "the cluster time has not recovered"
-            assert node.counter.value(HOURLY, EPOCH_S) == 1, "a wrong clock destroyed counts"
+            assert node.store.value(HOURLY, EPOCH_S) == 1, "a wrong clock destroyed counts"
 
 
 def knows(node: Node, other: Node) -> bool:

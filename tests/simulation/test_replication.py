@@ -12,11 +12,11 @@ from tests.helpers import send_changes
 
 
 def count(node, name="a"):
-    return node.counter.value(name, node.now())
+    return node.store.value(name, node.now())
 
 
 def fill(node, size):
-    node.counter.increment_many({f"c{number}": 1 for number in range(size)}, node.now())
+    node.store.increment_many({f"c{number}": 1 for number in range(size)}, node.now())
     node.push_soon()
 
 
@@ -57,7 +57,7 @@ def test_one_way_connectivity_is_enough_for_transfers_and_acks(network, small_pa
     fill(seed, 100)
     fill(hidden, 100)
     assert network.run(5, network.counts_agree) < 5
-    assert wait_for_acks(seed, seed.counter.increment("a", 1, seed.now()), nodes=2) == 2
+    assert wait_for_acks(seed, seed.store.increment("a", 1, seed.now()), nodes=2) == 2
     network.shut_down("h1:1")
     assert seed.unreplicated == 0
 
@@ -95,7 +95,7 @@ def test_long_names_and_keys_fit_in_a_message(network):
     node = network.start("h1:1")
     name = '"' * 250  # twice as long in JSON
     for number in range(1600):
-        node.counter.increment_many({f"{number}{name}": 1}, node.now(), f"{number:0250}")
+        node.store.increment_many({f"{number}{name}": 1}, node.now(), f"{number:0250}")
     network.start("h2:1", ["h1:1"])
     assert network.run(9, network.is_healthy) < 9
     assert network.largest < MAX_MESSAGE_BYTES
@@ -103,10 +103,10 @@ def test_long_names_and_keys_fit_in_a_message(network):
 
 def test_cancellations_arrive_before_the_increments_that_they_cancel(network, small_pages):
     node, other = network.start("h1:1"), CounterStore()
-    for key, store in itertools.product(range(30), (node.counter, other)):
+    for key, store in itertools.product(range(30), (node.store, other)):
         store.increment_many({"a": 1}, now=0.0, key=str(key))
-    send_changes(other, node.counter)
-    node.counter.expire(1e6, node.counter.vector())
+    send_changes(other, node.store)
+    node.store.expire(1e6, node.store.vector())
     newcomer = network.start("h3:1", ["h1:1"])
     values = set()
     for _ in range(200):
@@ -125,7 +125,7 @@ def test_graceful_restarts_reuse_replicas(network, trio):
         network.start(old.address, old.config.peers)
         assert network.run(9, network.is_healthy) < 3
     assert count(network.alive()[0]) == 30
-    assert len(network.alive()[0].counter.vector()) <= 6
+    assert len(network.alive()[0].store.vector()) <= 6
 
 
 def test_a_retried_handoff_is_ignored(network, trio):
@@ -180,7 +180,7 @@ def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, t
     results = []
     other.membership.on_heartbeat = reader.membership.on_heartbeat = lambda *_: None
     network.cut_links |= {("h1:1", "h3:1"), ("h3:1", "h1:1")}
-    leaving.counter.increment("a", 1, leaving.now())
+    leaving.store.increment("a", 1, leaving.now())
     leaving.paused_until = network.now + 0.2
     network.spawn(reader, read)
     network.shut_down("h3:1")
@@ -195,8 +195,8 @@ def clone(network, original):
     """Start a disconnected copy of a node, with its id, replica and replication progress."""
     copy = network.start("copy:1")
     network.partition(["copy:1"])
-    send_changes(original.counter, copy.counter)
-    copy.counter.adopt_replicas(dict([original.counter.last_dot()]))
+    send_changes(original.store, copy.store)
+    copy.store.adopt_replicas(dict([original.store.last_dot()]))
     copy.membership._table.own = original.membership.own
     copy.membership.restore(original.membership.members())
     copy.replicator._stamps._latest = original.replicator._stamps._latest
@@ -225,25 +225,25 @@ def restore_snapshot(network, original):
 def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, trio, size):
     copy = restore_snapshot(network, trio[0])
     batch = {f"new{number}": 1 for number in range(size)}
-    assert wait_for_acks(copy, copy.counter.increment_many(batch, copy.now()), nodes=2) == 0
+    assert wait_for_acks(copy, copy.store.increment_many(batch, copy.now()), nodes=2) == 0
     assert network.run(20, network.is_healthy) < 20
     assert copy.id != trio[0].id
-    assert all(node.counter.values() == trio[0].counter.values() for node in network.alive())
-    assert wait_for_acks(copy, copy.counter.increment("a", 1, copy.now()), nodes=3) == 3
+    assert all(node.store.values() == trio[0].store.values() for node in network.alive())
+    assert wait_for_acks(copy, copy.store.increment("a", 1, copy.now()), nodes=3) == 3
 
 
 def test_a_restored_snapshot_that_shuts_down_does_not_pass_on_its_fork(network, trio):
     copy = restore_snapshot(network, trio[0])
-    copy.counter.increment_many({f"new{number}": 1 for number in range(50)}, copy.now())
+    copy.store.increment_many({f"new{number}": 1 for number in range(50)}, copy.now())
     network.shut_down("h1:1")
-    assert trio[1].counter.values() == trio[0].counter.values()
+    assert trio[1].store.values() == trio[0].store.values()
 
 
 def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
     trio[0].increment()
     network.run(3)
     network.cut_links |= {("h2:1", "h1:1"), ("h2:1", "h3:1")}  # it cannot pull
-    vars(trio[1].counter).update(vars(CounterStore()))
+    vars(trio[1].store).update(vars(CounterStore()))
     assert network.run(3, network.counts_agree) < 3
 
 
