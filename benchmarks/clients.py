@@ -28,9 +28,7 @@ def measure(call: Callable[[], object], increments_per_call: int = 1) -> tuple[i
     while time.perf_counter() < deadline:
         call()
         increments += increments_per_call
-    return round(increments / DURATION_S), (
-        time.process_time() - cpu_before
-    ) / increments * 1e6
+    return round(increments / DURATION_S), (time.process_time() - cpu_before) / increments * 1e6
 
 
 def send_pipeline(redis: Redis) -> None:

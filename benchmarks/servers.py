@@ -80,18 +80,14 @@ def wrk(server: Server, kind: str = "plain", query: str = "", home: str = "-") -
 
 def redis(folder: Path, *options: str) -> Server:
     """Return a Redis server without snapshots."""
-    return Server(
-        ["redis-server", "--bind", HOST, "--dir", str(folder), "--save", "", *options]
-    )
+    return Server(["redis-server", "--bind", HOST, "--dir", str(folder), "--save", "", *options])
 
 
 def redis_benchmark(server: Server, pipeline: int = 1) -> Load:
     """Return a load of INCR commands."""
 
     def send(clients: int, total: int) -> Result:
-        options = (
-            f"-p {server.port} -c {clients} -n {total} -P {pipeline} -r 1000 -t incr --csv"
-        )
+        options = f"-p {server.port} -c {clients} -n {total} -P {pipeline} -r 1000 -t incr --csv"
         output = subprocess.check_output(["redis-benchmark", *options.split()], text=True)
         [row] = csv.DictReader(output.splitlines())
         return Result(float(row["rps"]), float(row["p99_latency_ms"]))
@@ -166,9 +162,7 @@ def safe_writes(folder: Path) -> Contenders:
         replica = ["--replicaof", HOST, str(primary.port)]
         info = ["redis-cli", "-p", str(primary.port), "info", "replication"]
         with redis(folder, *replica), redis(folder, *replica):
-            wait_until(
-                lambda: subprocess.check_output(info).count(b"=online") == 2, "replicas"
-            )
+            wait_until(lambda: subprocess.check_output(info).count(b"=online") == 2, "replicas")
             time.sleep(1)  # Redis starts streaming only after a replica's next periodic ACK
             yield "Redis, WAIT 1", functools.partial(redis_wait, primary)
     with run_cluster(1, folder) as [node]:
@@ -256,9 +250,7 @@ def draw_chart(tables: dict[str, Table], path: Path) -> None:
     for axes, (title, table) in zip(panels, tables.items(), strict=True):
         clients = max(count for _, count in table)
         rates = {name: table[name, clients].per_second for name, _ in table}
-        colors = [
-            "tab:blue" if name.startswith((NODE, "Python")) else "silver" for name in rates
-        ]
+        colors = ["tab:blue" if name.startswith((NODE, "Python")) else "silver" for name in rates]
         bars = axes.barh(list(rates), list(rates.values()), color=colors)
         axes.bar_label(bars, fmt="{:,.0f}", padding=4)
         axes.set_title(f"{title} (increments/s, {clients} clients)", loc="left", fontsize=11)
@@ -274,9 +266,7 @@ def main() -> None:
     )
     parser.add_argument("--chart", type=Path, metavar="FILE", help="also draw a chart")
     parser.add_argument("--rounds", type=int, default=3, help="rounds per figure (default: 3)")
-    parser.add_argument(
-        "--seconds", type=int, default=2, help="length of a round (default: 2)"
-    )
+    parser.add_argument("--seconds", type=int, default=2, help="length of a round (default: 2)")
     parser.add_argument(
         "--python",
         action="append",

@@ -145,9 +145,7 @@ def take_samples(
         with contextlib.suppress(OSError, KeyError):
             metrics = node.metrics()
             memory_mb = metrics["process_resident_memory_bytes"] / 1e6
-            file_mb = (
-                sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
-            )
+            file_mb = sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
             yield Sample(
                 minute, number, memory_mb, file_mb, metrics["counter_idempotency_keys"], orders
             )
@@ -192,9 +190,7 @@ def count_mismatches(node: Server, expected: Counter[str]) -> int:
                 else counters.count(name)
             )
             if actual != total:
-                logging.error(
-                    "mismatch at %s: %s is %d, not %d", node.url, name, actual, total
-                )
+                logging.error("mismatch at %s: %s is %d, not %d", node.url, name, actual, total)
                 mismatches += 1
     return mismatches
 
@@ -291,12 +287,8 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--minutes", type=float, default=70, help="duration (default: 70)")
-    parser.add_argument(
-        "--rate", type=int, default=300, help="calls per second (default: 300)"
-    )
-    parser.add_argument(
-        "--output", type=Path, help="an empty folder (default: a temporary one)"
-    )
+    parser.add_argument("--rate", type=int, default=300, help="calls per second (default: 300)")
+    parser.add_argument("--output", type=Path, help="an empty folder (default: a temporary one)")
     options = parser.parse_args()
     folder = (options.output or Path(tempfile.mkdtemp(prefix="soak-"))).resolve()
     folder.mkdir(parents=True, exist_ok=True)

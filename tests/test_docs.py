@@ -22,9 +22,7 @@ from tests.helpers import PROGRAM, run_node, wait_until, write_private
 
 ROOT = PROGRAM.parent
 DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("[!.]*/README.md")]
-WITH_REQUESTS = [
-    path for path in DOCUMENTS if re.search(r"^(\$ )?curl ", path.read_text(), re.M)
-]
+WITH_REQUESTS = [path for path in DOCUMENTS if re.search(r"^(\$ )?curl ", path.read_text(), re.M)]
 UUID = re.compile("[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 FIRST_PORT = 8080
 DEFAULTS = re.compile(r"^\| `--([a-z-]+)[^`]*` \| *([^ ]*) *\|", re.MULTILINE)

@@ -113,9 +113,7 @@ def test_digests_match_once_lists_have_been_exchanged(table, peer):
     assert table.digest() == other.digest()
 
 
-def test_a_flood_of_members_neither_fills_memory_nor_evicts_real_peers(
-    table, peer, monkeypatch
-):
+def test_a_flood_of_members_neither_fills_memory_nor_evicts_real_peers(table, peer, monkeypatch):
     monkeypatch.setattr(peers, "MAX_PEERS", 10)
     table.merge([Member(new_replica(), "h9:1") for _ in range(100)], now=1)
     assert len(table.peers) == 10

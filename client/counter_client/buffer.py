@@ -265,14 +265,10 @@ class Sender:
             # The midpoint stays inside the window even if the offset has shifted slightly.
             at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
         try:
-            self._write(
-                batch.amounts, at=at, key=batch.key, deadline=deadline - time.monotonic()
-            )
+            self._write(batch.amounts, at=at, key=batch.key, deadline=deadline - time.monotonic())
         except NotSafeYet as error:
             # Retrying until another node starts would hold up every later batch.
-            log.warning(
-                "batch is under-replicated: names=%d reason=%s", len(batch.amounts), error
-            )
+            log.warning("batch is under-replicated: names=%d reason=%s", len(batch.amounts), error)
         except MayHaveCounted as error:
             batch.key = error.key
             raise

@@ -89,9 +89,7 @@ class Counters:
         options = ConnectionOptions(token, ca_file, cert, connect_timeout)
         if any(url.startswith("https:") for url in tokens_by_url):
             options.tls_context()  # report unreadable files now rather than on first use
-        self._router = Router(
-            list(tokens_by_url), options, timeout, connect_deadline, discover
-        )
+        self._router = Router(list(tokens_by_url), options, timeout, connect_deadline, discover)
         self._timeout = timeout
         self._default_deadline = deadline
         self._sticky = sticky
@@ -198,9 +196,7 @@ class Counters:
         Concurrent increments that have not reached the node yet are added on top. Calls with
         the same `key` take effect once.
         """
-        request = Request(
-            "POST", _path("reset", name), {"to": to}, affinity=self._affinity(name)
-        )
+        request = Request("POST", _path("reset", name), {"to": to}, affinity=self._affinity(name))
         return self._write(request, key or None, self._deadline()).count()
 
     def buffer(self, *, interval: float = 0.05, most: int = 100_000, acks: int = 1) -> Buffer:
@@ -248,9 +244,7 @@ class Counters:
 
     def top(self, prefix: str = "", limit: int = 10) -> list[tuple[str, int]]:
         """Return (name, count) for the largest counters with a prefix, up to 1,000."""
-        request = Request(
-            "GET", "/counts", {"prefix": prefix, "limit": limit, "order": "value"}
-        )
+        request = Request("GET", "/counts", {"prefix": prefix, "limit": limit, "order": "value"})
         return list(self._router.call(request, self._deadline()).json["counts"].items())
 
     def counts(self, prefix: str = "") -> Iterator[tuple[str, int]]:
@@ -346,9 +340,7 @@ class Counters:
     def _deadline(self, seconds: float | None = None) -> float:
         return time.monotonic() + (self._default_deadline if seconds is None else seconds)
 
-    def _wait_options(
-        self, acks: int, durable: bool, deadline: float | None
-    ) -> dict[str, Any]:
+    def _wait_options(self, acks: int, durable: bool, deadline: float | None) -> dict[str, Any]:
         if acks <= 1 and not durable:
             return {}
         return {

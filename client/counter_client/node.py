@@ -54,10 +54,7 @@ def _is_http_url(url: str) -> bool:
     except ValueError:
         return False
     return (
-        "://" in url
-        and parts.scheme in ("http", "https")
-        and bool(parts.host)
-        and not parts.query
+        "://" in url and parts.scheme in ("http", "https") and bool(parts.host) and not parts.query
     )
 
 
@@ -269,9 +266,7 @@ class Node:
         if response.outcome in (Outcome.UNAVAILABLE, Outcome.NOT_SENT, Outcome.UNKNOWN):
             if not self._cooldown_until:
                 problem = f" ({response.problem})" if "type" in response.json else ""
-                log.warning(
-                    "node failed: node=%s reason=%s%s", self.url, response.detail, problem
-                )
+                log.warning("node failed: node=%s reason=%s%s", self.url, response.detail, problem)
             self._cooldown_until = time.monotonic() + COOLDOWN_S
         elif self._cooldown_until:
             self._cooldown_until = 0.0

@@ -136,9 +136,7 @@ class Router:
 
             now = time.monotonic()
             pause = max(jitter.uniform(0, backoff), min(retry_at.values(), default=0) - now)
-            all_down = all(
-                last.outcome is Outcome.NOT_SENT for last in failures[-len(nodes) :]
-            )
+            all_down = all(last.outcome is Outcome.NOT_SENT for last in failures[-len(nodes) :])
             if now + pause >= deadline or (all_down and now + pause >= give_up_connecting_at):
                 raise to_error(request, failures)
             time.sleep(pause)
@@ -168,9 +166,7 @@ class Router:
                 error.key = new_key(now)  # the rejected key is about to become stale
             raise
         replica = replica_of(response.json["id"])
-        session = (
-            session.advance() if session and session.home == replica else Session(replica)
-        )
+        session = session.advance() if session and session.home == replica else Session(replica)
         response.node.sessions.get().put(session)
         return response
 
@@ -248,9 +244,7 @@ def to_error(request: Request, failures: Sequence[Response]) -> CounterError:
     error: CounterError
     if response := by_outcome.get(Outcome.NOT_SAFE):
         count = response.count()
-        error = NotSafeYet(
-            f"counted, but not yet safe: acks={count.acks} durable={count.durable}"
-        )
+        error = NotSafeYet(f"counted, but not yet safe: acks={count.acks} durable={count.durable}")
         error.count = count
     elif Outcome.UNKNOWN in by_outcome and request.method == "POST":
         error = MayHaveCounted(f"possibly counted, but not acknowledged: {summary}")

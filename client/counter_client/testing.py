@@ -73,12 +73,8 @@ class _FakeClock(ClusterClock):
 class _FakeRouter(Router):
     """Serves requests from a dictionary instead of sending them."""
 
-    def __init__(
-        self, now: Callable[[], float], error: Callable[[], CounterError | None]
-    ) -> None:
-        super().__init__(
-            [FAKE_URL], ConnectionOptions("", None, None, 0), 0, 0, discover=False
-        )
+    def __init__(self, now: Callable[[], float], error: Callable[[], CounterError | None]) -> None:
+        super().__init__([FAKE_URL], ConnectionOptions("", None, None, 0), 0, 0, discover=False)
         self.clock = _FakeClock(now)
         self._now = now
         self._error = error
@@ -106,9 +102,7 @@ class _FakeRouter(Router):
                     return self._write(request, query, {name: query["to"] - self._value(name)})
         raise NotImplementedError(f"FakeCounters does not support {request.path}")
 
-    def _write(
-        self, request: Request, query: dict[str, Any], amounts: dict[str, int]
-    ) -> Response:
+    def _write(self, request: Request, query: dict[str, Any], amounts: dict[str, int]) -> Response:
         at = float(query.get("at", self._now()))
         content = (request.path, query.get("amount"), query.get("to"), request.body)
         key = request.key or new_key()
@@ -116,11 +110,7 @@ class _FakeRouter(Router):
         if not replayed:
             for name, amount in amounts.items():
                 value = self._value(name, at)
-                if (
-                    not query.get("min", -math.inf)
-                    <= value + amount
-                    <= query.get("max", math.inf)
-                ):
+                if not query.get("min", -math.inf) <= value + amount <= query.get("max", math.inf):
                     retry_after = max(0, math.ceil(_start(name, at, 1) - self._now()))
                     raise self._reject(request, 409, "out-of-bounds", retry_after, count=value)
                 if amount:

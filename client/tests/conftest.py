@@ -38,9 +38,7 @@ def shared_cluster():
         urls += [stack.enter_context(run_node("--peers", seed)) for _ in range(2)]
         with Counters(urls) as counters:
             wait_until(lambda: not counters.peers().problems)
-            wait_until(
-                lambda: all(counters.inspect(url, "/readyz").status == 200 for url in urls)
-            )
+            wait_until(lambda: all(counters.inspect(url, "/readyz").status == 200 for url in urls))
         yield urls
 
 

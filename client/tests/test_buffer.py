@@ -46,9 +46,7 @@ def test_sums_are_sent_by_name(shared_node, connect):
         ([response(503, Retry_After=60)], 2),  # after a long outage, the key would be too old
     ],
 )
-def test_batch_keeps_its_key_if_it_may_have_counted(
-    script, connect, one_round, failures, keys
-):
+def test_batch_keeps_its_key_if_it_may_have_counted(script, connect, one_round, failures, keys):
     node = script(*failures, COUNTED)
     buffer = connect(node).buffer(interval=60)
     buffer.add("x")

@@ -65,8 +65,7 @@ def test_20_000_increments_count_exactly(seed):
     ):
         cluster.wait_until_in_sync()
         tasks = [
-            pool.submit(work, counters, name)
-            for work, name in zip(workloads, names, strict=True)
+            pool.submit(work, counters, name) for work, name in zip(workloads, names, strict=True)
         ]
         faults = Counter()
         while not all(task.done() for task in tasks):

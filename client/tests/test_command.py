@@ -51,9 +51,7 @@ def test_basic_commands(run):
     assert run("--json", "ls", "shop/o")[1] == '{"shop/orders": -4}\n'
     assert run("reset", "shop/orders", "--to", 3)[1] == "3\n"
     assert run("export", "shop/")[1] == "name,count\nshop/orders,3\n"
-    start, count = (
-        run("history", "shop/visits@1d:400", "--last", 2)[1].splitlines()[1].split("\t")
-    )
+    start, count = run("history", "shop/visits@1d:400", "--last", 2)[1].splitlines()[1].split("\t")
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT00:00:00Z", start) and count == "7"
 
 
@@ -88,9 +86,7 @@ FAILURES = [
 
 
 @pytest.mark.parametrize("status, action, arguments, message", FAILURES)
-def test_exit_statuses(
-    run, script, monkeypatch, one_round, status, action, arguments, message
-):
+def test_exit_statuses(run, script, monkeypatch, one_round, status, action, arguments, message):
     if action is not None:
         monkeypatch.setenv("COUNTER_SERVERS", str(script(action)))
     actual_status, output, errors = run(*arguments)
@@ -110,9 +106,7 @@ def test_suggested_retry_reuses_the_key(run, script, one_round, options):
 def test_status_reports_problems(run, script, monkeypatch):
     status, output, _ = run("status")
     assert status == 0
-    assert re.fullmatch(
-        r"http://\S+\tready\t\S+\t0 of 0 peers in sync\tno data file\n", output
-    )
+    assert re.fullmatch(r"http://\S+\tready\t\S+\t0 of 0 peers in sync\tno data file\n", output)
 
     own = {
         "id": "a",
@@ -153,9 +147,7 @@ def test_status_wait_times_out(run, monkeypatch, wait_s):
     """The clock advances on every reading, so the deadline can pass between any two."""
     clock = SimpleNamespace(monotonic=itertools.count().__next__, sleep=lambda _: None)
     monkeypatch.setattr("counter_client.cli.status.time", clock)
-    monkeypatch.setattr(
-        "counter_client.cli.status.inspect_cluster", Mock(side_effect=Unreachable)
-    )
+    monkeypatch.setattr("counter_client.cli.status.inspect_cluster", Mock(side_effect=Unreachable))
     assert run("status", "--wait", wait_s)[0] == 69
 
 
@@ -175,9 +167,7 @@ def test_import_is_idempotent(run, tmp_path):
 
 
 def test_interrupted_import_resumes(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(
-        "counter_client.names.MAX_BODY_BYTES", 100
-    )  # five names and the marker
+    monkeypatch.setattr("counter_client.names.MAX_BODY_BYTES", 100)  # five names and the marker
     file = tmp_path / "counts.csv"
     file.write_text("\n".join(f"part/{number},1" for number in range(10)))
     write = Counters._write
@@ -222,9 +212,7 @@ def test_debug_logs_a_working_curl_command(run, monkeypatch):
     assert done.stdout == "1\n"
     curl = done.stderr.removeprefix("counter: ")
     assert "secret" not in curl
-    assert (
-        json.loads(subprocess.run(curl, shell=True, capture_output=True).stdout)["count"] == 1
-    )
+    assert json.loads(subprocess.run(curl, shell=True, capture_output=True).stdout)["count"] == 1
 
 
 @pytest.fixture

@@ -303,9 +303,7 @@ def test_close_interrupts_a_watch_in_another_thread(shared_node, connect):
 
 
 @pytest.mark.parametrize("credentials", [":s3/cret", "user:s3%2Fcret", "s3/cret"])
-def test_token_in_a_url_is_sent_but_never_shown(
-    script, connect, one_round, caplog, credentials
-):
+def test_token_in_a_url_is_sent_but_never_shown(script, connect, one_round, caplog, credentials):
     caplog.set_level("DEBUG")
     node = script(CUT)
     with pytest.raises(MayHaveCounted) as caught:

@@ -98,9 +98,7 @@ def view_pages(url, signal_number):
 
 
 @pytest.mark.parametrize("worker", ["sync", "gevent"])
-def test_recycled_gunicorn_workers_lose_no_views(
-    serve, counter_node, connect, tmp_path, worker
-):
+def test_recycled_gunicorn_workers_lose_no_views(serve, counter_node, connect, tmp_path, worker):
     (tmp_path / "app.py").write_text(VIEWS_APP)
     options = ["--preload", "--workers", "8", "--max-requests", "300", "-k", worker]
     with serve(counter_node, *GUNICORN, *options, "app") as url:
@@ -117,9 +115,7 @@ def test_killed_worker_loses_only_its_latest_views(serve, counter_node, connect,
     assert 0.8 * served < connect(counter_node).count("views") <= VIEWS
 
 
-def test_flask_limiter_is_exact_with_a_different_seed_per_server(
-    serve, shared_cluster, tmp_path
-):
+def test_flask_limiter_is_exact_with_a_different_seed_per_server(serve, shared_cluster, tmp_path):
     (tmp_path / "app.py").write_text(LIMITED_APP)
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(6) as pool:
         command = [*GUNICORN, "--workers", "2", "app"]
@@ -156,9 +152,7 @@ def test_metering_example(counter_node, redis_url):
 
 
 def test_demo():
-    done = subprocess.run(
-        [sys.executable, EXAMPLES / "demo.py"], capture_output=True, text=True
-    )
+    done = subprocess.run([sys.executable, EXAMPLES / "demo.py"], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
     assert re.search(r"A: 51 +B: 51 +C: 51", done.stdout)
 
@@ -169,9 +163,7 @@ def test_upstream_limits_suite(tmp_path, counter_node):
     # The suite imports the client of every storage that it supports.
     packages = ["pymemcache", "pymongo", "redis", "valkey", "pytest-lazy-fixtures"]
     libraries = tmp_path / "libraries"
-    subprocess.run(
-        [*PIP, "install", "--no-deps", "--target", libraries, *packages], check=True
-    )
+    subprocess.run([*PIP, "install", "--no-deps", "--target", libraries, *packages], check=True)
     [archive] = tmp_path.glob("limits-*.tar.gz")
     subprocess.run(["tar", "xf", archive, "--strip-components=1"], check=True, cwd=tmp_path)
     shutil.copy(CLIENT / "tests/limits_suite.py", tmp_path / "tests/test_counter.py")

@@ -102,7 +102,4 @@ def test_random_operations_match_redis(shared_cluster, redis_url, strategy):
             case ["reset"]:
                 ours.storage.reset()
                 theirs.storage.reset()
-        assert (
-            ours.get_window_stats(*limit).remaining
-            == theirs.get_window_stats(*limit).remaining
-        )
+        assert ours.get_window_stats(*limit).remaining == theirs.get_window_stats(*limit).remaining

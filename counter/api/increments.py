@@ -72,9 +72,7 @@ def increment(request: Request) -> Response:
     except OutOfBounds as error:
         detail = "the new count would be below min or above max"
         headers = _retry_after(name, at, now)
-        raise HttpError(
-            409, detail, headers, cause="out-of-bounds", count=error.value
-        ) from None
+        raise HttpError(409, detail, headers, cause="out-of-bounds", count=error.value) from None
     return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
 
 

@@ -46,9 +46,7 @@ def receive_message(request: Request) -> Response:
     return Response(200, body, ((SIGNATURE_HEADER, signature),))
 
 
-def _reject(
-    app: AppContext, connection: RequestHandler, status: int, detail: str
-) -> HttpError:
+def _reject(app: AppContext, connection: RequestHandler, status: int, detail: str) -> HttpError:
     app.traffic.add(messages_refused=1)
     log.warning(
         "rejected a peer request: client=%s reason=%s", connection.address_string(), detail

@@ -127,9 +127,7 @@ def parse_batch(body: bytes) -> dict[str, int]:
     """Return the amounts of a batch as {name: amount}, from a JSON body."""
     amounts = parse_json_object(body)
     if not 1 <= len(amounts) <= MAX_BATCH:
-        raise HttpError(
-            400, f"a batch must have 1 to {MAX_BATCH:,} names, not {len(amounts):,}"
-        )
+        raise HttpError(400, f"a batch must have 1 to {MAX_BATCH:,} names, not {len(amounts):,}")
     for name, amount in amounts.items():
         try:
             check_name(name)
@@ -216,9 +214,7 @@ def parse_timeout(query: Query, allowed_with: Sequence[str]) -> float:
     if query.keys().isdisjoint(allowed_with):
         raise HttpError(400, f"timeout requires {' or '.join(allowed_with)}")
     if not SECONDS.match(text) or float(text) > MAX_TIMEOUT_S:
-        raise HttpError(
-            400, f"timeout must be a number of seconds from 0 to {MAX_TIMEOUT_S:.0f}"
-        )
+        raise HttpError(400, f"timeout must be a number of seconds from 0 to {MAX_TIMEOUT_S:.0f}")
     return float(text)
 
 

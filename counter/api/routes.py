@@ -116,10 +116,7 @@ def _dispatch(
     """Authenticate and validate a request, and only then read its body and handle it."""
     if connection.slot.is_overflow and path not in ESSENTIAL_PATHS:
         raise overloaded()
-    if (
-        "counter-node" in head.headers
-        and head.headers["counter-node"] != app.membership.own.id
-    ):
+    if "counter-node" in head.headers and head.headers["counter-node"] != app.membership.own.id:
         raise HttpError(503, "a different node now has this address", cause="wrong-node")
     grant = FULL_ACCESS
     if app.config.token_file and path not in PATHS_WITHOUT_TOKEN and head.method != "OPTIONS":

@@ -113,9 +113,7 @@ class ClusterClock:
 
     def _count_votes(self, own: float, dead_count: int) -> None:
         earliest = EARLIEST_TIME - self.monotonic()
-        peers = [
-            offset for id, offset in self._peer_offsets.items() if id not in self._in_doubt
-        ]
+        peers = [offset for id, offset in self._peer_offsets.items() if id not in self._in_doubt]
         votes = [offset for offset in (own, *peers) if offset > earliest]
         median = statistics.median_low(votes or [own])
         agreeing = sum(agree(vote, median) for vote in votes)

@@ -141,9 +141,7 @@ class SyncState:
     is syncing with the peer, except that any thread may set `needs_pull`.
     """
 
-    def __init__(
-        self, peer_id: str, store: CounterStore, claims: Claims, stamps: Stamps
-    ) -> None:
+    def __init__(self, peer_id: str, store: CounterStore, claims: Claims, stamps: Stamps) -> None:
         self.peer_id = peer_id
         self._store = store
         self._claims = claims
@@ -162,9 +160,7 @@ class SyncState:
         self.acked: VersionVector = {}  # what the peer is known to have applied
         self.acked_at = -inf
         self.phase = Phase.JOINING
-        self.agreed_digest = (
-            ""  # of the counts that both nodes last acknowledged to each other
-        )
+        self.agreed_digest = ""  # of the counts that both nodes last acknowledged to each other
         self._log_position = 0
         self._stamp_applied = 0
         self._stamps_sent = stamps.extend([])
@@ -246,9 +242,7 @@ class SyncState:
 
     def reveals_fork(self, ack: Ack) -> bool:
         """Return whether the peer has increments from another copy of this node."""
-        return is_foreign_stamp(ack.stamp, self._stamps_sent) or self._store.is_forked(
-            ack.vector
-        )
+        return is_foreign_stamp(ack.stamp, self._stamps_sent) or self._store.is_forked(ack.vector)
 
     def record_ack(self, ack: Ack, now: float) -> None:
         """Add to what the peer is known to have applied. Acks may arrive out of order."""

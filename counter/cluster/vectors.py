@@ -17,9 +17,7 @@ def exceeding(vector: VersionVector, other: VersionVector) -> VersionVector:
 
 def intersect(vector: VersionVector, others: Collection[VersionVector]) -> VersionVector:
     """Return the increments of `vector` that all of `others` include too."""
-    return {
-        replica: min(each.get(replica, 0) for each in (vector, *others)) for replica in vector
-    }
+    return {replica: min(each.get(replica, 0) for each in (vector, *others)) for replica in vector}
 
 
 def count_missing(vector: VersionVector, others: Collection[VersionVector]) -> int:

@@ -168,9 +168,7 @@ class IdempotencyTable:
         """Return a replica's records after `sequence`, in order."""
         return self._logs[replica].after(sequence) if replica in self._logs else []
 
-    def expire(
-        self, horizon: float, acked: VersionVector, limit: int
-    ) -> list[IdempotencyRecord]:
+    def expire(self, horizon: float, acked: VersionVector, limit: int) -> list[IdempotencyRecord]:
         """Remove and return up to `limit` records in `acked` that expired before `horizon`."""
         expired: list[PackedRecord] = []
         for replica, log in list(self._logs.items()):

@@ -330,9 +330,7 @@ class State:
                 del state.baselines[name], state.erased_by[name]
         return removals
 
-    def expire_records(
-        self, horizon: float, acked: VersionVector, limit: int
-    ) -> list[Removal]:
+    def expire_records(self, horizon: float, acked: VersionVector, limit: int) -> list[Removal]:
         """Remove up to `limit` records in `acked` that expired before `horizon`."""
         expired = self.records.expire(horizon, acked, limit)
         return [Removal(record.replica, Kind.RECORD, record.name) for record in expired]

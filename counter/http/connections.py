@@ -63,9 +63,7 @@ class Connection:
         is_stuck = phase is Phase.WRITING and monotonic() - since > STALL_S
         with contextlib.suppress(OSError):
             # SSLSocket.shutdown() would discard the TLS state that the thread is still using.
-            socket.socket.shutdown(
-                self.socket, socket.SHUT_RDWR if is_stuck else socket.SHUT_RD
-            )
+            socket.socket.shutdown(self.socket, socket.SHUT_RDWR if is_stuck else socket.SHUT_RD)
 
     def is_abandoned(self) -> bool:
         """Return whether this is a stream whose client has disconnected."""

@@ -151,9 +151,7 @@ class Server(ThreadingHTTPServer):
         if self._accepted_at is not None:
             elapsed_s, self._accepted_at = now - self._accepted_at, None
             if elapsed_s > SLOW_ACCEPT_S and is_readable(self.socket):
-                self.yield_until = max(
-                    self.yield_until, now + min(10 * elapsed_s, MAX_YIELD_S)
-                )
+                self.yield_until = max(self.yield_until, now + min(10 * elapsed_s, MAX_YIELD_S))
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log bugs only. The base class prints a traceback whenever a client disconnects."""

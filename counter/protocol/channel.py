@@ -115,9 +115,7 @@ class Channel:
         request.prepare_body(body, files=None)
         timeout = (CONNECT_TIMEOUT_S, policy.read_timeout_s)
         try:
-            with self._session.send(
-                request, timeout=timeout, stream=True, proxies={}
-            ) as reply:
+            with self._session.send(request, timeout=timeout, stream=True, proxies={}) as reply:
                 content = reply.raw.read(MAX_MESSAGE_BYTES)
                 if reply.raw.length_remaining:
                     raise PeerError("the response is incomplete or too large")

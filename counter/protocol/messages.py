@@ -141,9 +141,7 @@ class Page:
     @property
     def is_partial(self) -> bool:
         """Whether the page ends in the middle of a longer transfer."""
-        return self.log_has_more or any(
-            delta.page_end < delta.through for delta in self.deltas
-        )
+        return self.log_has_more or any(delta.page_end < delta.through for delta in self.deltas)
 
 
 @dataclass(frozen=True)

@@ -68,9 +68,7 @@ class Rpc:
         # A request is stale if a concurrent one overtook it or this machine was restored from
         # a snapshot. Either way, sending it again with a higher number is safe.
         for _ in range(2):
-            envelope = Envelope(
-                self.node_id, node_id, self._next_number(highest_seen), request
-            )
+            envelope = Envelope(self.node_id, node_id, self._next_number(highest_seen), request)
             response = self._transport.send(address, envelope, policy)
             if response.sender != node_id:
                 raise WrongPeer("a different node responded")

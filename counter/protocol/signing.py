@@ -30,9 +30,7 @@ class Signer:
 
     def replace(self, secrets: Sequence[bytes]) -> None:
         """Use different secrets from now on."""
-        self._keys = [
-            hmac.digest(secret, self._cluster, "sha256") for secret in secrets or [b""]
-        ]
+        self._keys = [hmac.digest(secret, self._cluster, "sha256") for secret in secrets or [b""]]
 
     def sign(self, digest: str, context: str) -> str:
         """Return the signature of a message.

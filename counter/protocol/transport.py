@@ -174,9 +174,7 @@ class Transport:
 
 def _explain_status(response: HttpResponse) -> PeerError:
     """Tell a node that rejects this one from a proxy or a node that is only unavailable."""
-    summary = (
-        f"status {response.status}: {response.body[:300].decode(errors='replace').strip()}"
-    )
+    summary = f"status {response.status}: {response.body[:300].decode(errors='replace').strip()}"
     is_from_node = response.headers.get("content-type") == "application/problem+json"
     if is_from_node and (response.status == 404 or b"token-missing" in response.body):
         return PeerRejected("the node uses the peer protocol of version 2.0; upgrade it")

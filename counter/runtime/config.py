@@ -80,9 +80,7 @@ def addresses(text: str) -> list[str]:
 def origin(text: str) -> str:
     text = text.lower()
     if text not in ("*", "null") and not ORIGIN.match(text):
-        raise argparse.ArgumentTypeError(
-            f"{text!r} is not an origin, such as https://example.org"
-        )
+        raise argparse.ArgumentTypeError(f"{text!r} is not an origin, such as https://example.org")
     return text
 
 
@@ -293,9 +291,7 @@ def check_combinations(config: Config, parser: Parser) -> None:
 def is_loopback(host: str, parser: Parser) -> bool:
     """Return whether `host` resolves only to loopback addresses."""
     try:
-        found = socket.getaddrinfo(
-            host, None, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except (OSError, ValueError) as error:
         parser.error(f"argument --host: {host}: {error}")
     return all(ipaddress.ip_address(sockaddr[0]).is_loopback for *_, sockaddr in found)

@@ -68,9 +68,7 @@ class Credentials:
         try:
             self._loaders[option]()
         except ValueError as error:
-            log.warning(
-                "reload failed, keeping old contents: option=%s error=%s", option, error
-            )
+            log.warning("reload failed, keeping old contents: option=%s error=%s", option, error)
         else:
             log.info("reloaded: option=%s", option)
 

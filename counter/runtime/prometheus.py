@@ -86,8 +86,6 @@ class RequestMetrics:
                     counts.append(Sample({"route": route, "status": status}, count))
                 if any(stats.by_bucket):
                     durations += stats.histogram(route)
-        text = format_family(
-            "counter_http_requests_total", "HTTP requests.", counts, "counter"
-        )
+        text = format_family("counter_http_requests_total", "HTTP requests.", counts, "counter")
         name = "counter_http_request_duration_seconds"
         return text + format_family(name, "HTTP request latency.", durations, "histogram")

@@ -26,9 +26,7 @@ class WorkerPool:
         clock: A monotonic clock.
     """
 
-    def __init__(
-        self, name: str, size: int, task: Callable[[str], None], clock: Clock
-    ) -> None:
+    def __init__(self, name: str, size: int, task: Callable[[str], None], clock: Clock) -> None:
         self._task = task
         self._clock = clock
         self._threads = [

@@ -117,9 +117,7 @@ class DataWriter:
 
     def _count_unsaved(self) -> int:
         saved, vector = self._saved, self._store.vector()
-        increments = sum(
-            max(0, end - saved.get(replica, 0)) for replica, end in vector.items()
-        )
+        increments = sum(max(0, end - saved.get(replica, 0)) for replica, end in vector.items())
         log_end, _ = self._store.cancellation_log()
         return increments + max(0, log_end - self._saved_cancellations)
 
@@ -172,9 +170,7 @@ class DataWriter:
         )
         self._abandoned |= garbage.replicas
         metadata = self._metadata
-        self._file.save(
-            changes, garbage, None if metadata is self._saved_metadata else metadata
-        )
+        self._file.save(changes, garbage, None if metadata is self._saved_metadata else metadata)
         self._file.check_still_linked()
         if self._error is not None:
             log.info("data file recovered: file=%s", self._config.data)

@@ -95,9 +95,7 @@ def test_keys_work_as_soon_as_all_seeds_have_refused(start_node, monkeypatch):
     assert node.post("/increment", headers={"Idempotency-Key": "a"}).ok
 
 
-def test_nodes_that_disagree_on_the_time_count_neither_windows_nor_keys(
-    start_node, monkeypatch
-):
+def test_nodes_that_disagree_on_the_time_count_neither_windows_nor_keys(start_node, monkeypatch):
     """With two clocks, nobody knows which of them is wrong."""
     monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
     node = start_node()

@@ -149,9 +149,7 @@ def test_cancellations_expire_with_their_windows_and_positions_stay_valid():
     rest = store.cancellations_after(position, ALL)
 
     store.expire(NOW + 3 * HOUR, store.vector())
-    assert (
-        store.cancellations_after(position, ALL) == store.cancellations_after(0, ALL) == rest
-    )
+    assert store.cancellations_after(position, ALL) == store.cancellations_after(0, ALL) == rest
     joiner = CounterStore()
     send_changes(store, joiner)
     assert joiner.values() == {"a": 1}

@@ -126,9 +126,7 @@ class Page:
 
     def list_names(self):
         """Return the names in the list, from the top."""
-        script = (
-            "return [...document.querySelectorAll('#rows tr')].map(row => row.dataset.name)"
-        )
+        script = "return [...document.querySelectorAll('#rows tr')].map(row => row.dataset.name)"
         return self.browser.execute_script(script)
 
     def wait_for(self, selector, text):

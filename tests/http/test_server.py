@@ -180,9 +180,7 @@ def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, has_ipv6):
         socket.create_connection(("127.0.0.1", server.port), DEADLINE_S).close()
 
 
-def test_busy_connections_yield_only_while_others_wait_in_the_backlog(
-    server, send, monkeypatch
-):
+def test_busy_connections_yield_only_while_others_wait_in_the_backlog(server, send, monkeypatch):
     monkeypatch.setattr("counter.http.server.SLOW_ACCEPT_S", 0)
     assert read_status(send(make_request("/"))) == 200
     server.shutdown()

@@ -44,9 +44,7 @@ def transport():
         yield transport
 
 
-def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(
-    start_node, monkeypatch
-):
+def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_node, monkeypatch):
     pushes, delays = [], []
 
     def drop_first_push_responses(request, body):
@@ -113,17 +111,13 @@ def test_a_bad_response_is_classified(transport, response, expected, text):
 
 
 @pytest.mark.parametrize("interrupt", [Transport.sweep, Transport.close])
-def test_the_deadline_and_shutdown_interrupt_a_hung_request_and_its_retries(
-    transport, interrupt
-):
+def test_the_deadline_and_shutdown_interrupt_a_hung_request_and_its_retries(transport, interrupt):
     def hang(request, _body):
         received.set()
         request.rfile.read()
 
     received = threading.Event()
-    retry = BackoffRetry(
-        total=9, allowed_methods={"POST"}, backoff_factor=999, max_delay_s=999
-    )
+    retry = BackoffRetry(total=9, allowed_methods={"POST"}, backoff_factor=999, max_delay_s=999)
     policy = RetryPolicy(retry, read_timeout_s=999, deadline_s=0)
     with serve(hang) as address, ThreadPoolExecutor() as pool:
         sending = pool.submit(transport.send, address, HELLO, policy)

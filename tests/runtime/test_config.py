@@ -79,9 +79,7 @@ def test_addresses_are_canonicalized(text, address):
     assert parse_address(address) == address
 
 
-@pytest.mark.parametrize(
-    "text", ["", ":80", "a:", "a:0", "a:٣", "a b:80", "[fe80::1%eth0]:80"]
-)
+@pytest.mark.parametrize("text", ["", ":80", "a:", "a:0", "a:٣", "a b:80", "[fe80::1%eth0]:80"])
 def test_invalid_addresses_are_rejected(text):
     with pytest.raises(ValueError):
         parse_address(text)

@@ -147,9 +147,7 @@ class Clients:
                 [(name, value)] = request.amounts.items()
                 result = store.reset(name, value, now, request.key)
             else:
-                result = store.increment_many(
-                    request.amounts, now, request.key, request.bounds
-                )
+                result = store.increment_many(request.amounts, now, request.key, request.bounds)
         except KeyReused:
             assert not any(map(store.has_applied, request.dots)), "a retry was not recognized"
             return None
@@ -195,9 +193,7 @@ class Clients:
         saved = {(record.replica, record.key) for delta in deltas for record in delta.records}
         for request in self._keyed:
             if len(request.dots) > 1 and request.sent_at < self._network.now - KEY_WINDOW_S:
-                key = (
-                    request.key.session if isinstance(request.key, SessionKey) else request.key
-                )
+                key = request.key.session if isinstance(request.key, SessionKey) else request.key
                 if any((replica, key) in saved for replica, _ in request.dots):
                     return True
         return False
@@ -248,9 +244,7 @@ class Clients:
                 withdrawn |= request.dots
         if withdrawn:  # these may count once or not at all, so follow the node's decision
             cancellations, _ = store.cancellations_after(0, MAX_SEQUENCE)
-            cancelled = {
-                each.cancelled for each in cancellations if store.has_applied(each.kept)
-            }
+            cancelled = {each.cancelled for each in cancellations if store.has_applied(each.kept)}
             duplicates |= withdrawn & cancelled
         return duplicates
 

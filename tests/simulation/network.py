@@ -53,9 +53,7 @@ NO_FILE = DataFile()
 class Node(Process):
     """One node from start to exit, assembled as in counter_server.py."""
 
-    def __init__(
-        self, network: "Network", address: str, config: Config, file: DataFile
-    ) -> None:
+    def __init__(self, network: "Network", address: str, config: Config, file: DataFile) -> None:
         super().__init__()
         self.network = network
         self.address = address
@@ -256,9 +254,7 @@ class Network(Scheduler):
 
     # Messages.
 
-    def exchange(
-        self, route: tuple[str, str], request: Envelope, timeout_s: float
-    ) -> Envelope:
+    def exchange(self, route: tuple[str, str], request: Envelope, timeout_s: float) -> Envelope:
         """Make one attempt to carry a request along (from, to) and its response back."""
         self.sleep(self._latency_s())
         target = self.nodes.get(route[1])

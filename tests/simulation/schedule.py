@@ -105,9 +105,7 @@ class Simulation:
     def start(self, machine: Machine, file: DataFile = NO_FILE, *extra_seeds: str) -> Node:
         self.network.names[machine.name] = [machine.address]
         advertise = self.random.choice(("", machine.address))
-        return self.network.start(
-            machine.address, [*machine.seeds, *extra_seeds], advertise, file
-        )
+        return self.network.start(machine.address, [*machine.seeds, *extra_seeds], advertise, file)
 
     def move(self, machine: Machine) -> None:
         """Give a machine a new address, as happens to a pod."""
@@ -159,10 +157,7 @@ class Simulation:
             route = (machine.address, other.address)
             self.network.cut_links -= {route, route[::-1]}
             node = self.start(machine, file, other.address)
-            if (
-                self.network.run(60.0, lambda: knows(other, node) and knows(node, other))
-                == inf
-            ):
+            if self.network.run(60.0, lambda: knows(other, node) and knows(node, other)) == inf:
                 self.network.kill(node.address)
                 return
         else:
@@ -197,9 +192,7 @@ class Simulation:
             self.network.cut_links.add((addresses[0], addresses[1]))
 
     def set_clock(self) -> None:
-        self.network.clock_errors[self.wrong_clock.address] = self.random.choice(
-            CLOCK_ERRORS_S
-        )
+        self.network.clock_errors[self.wrong_clock.address] = self.random.choice(CLOCK_ERRORS_S)
 
     def idle(self) -> None:
         self.network.run(self.random.uniform(0, 3 * KEY_WINDOW_S))
@@ -303,9 +296,7 @@ class Simulation:
         self.network.kill(addresses[0])
         self.network.partition(addresses[:2])
         self.network.run(3 * CONFIG.peer_timeout)
-        assert not self.node_on(self.machines[1]).membership.active(), (
-            "a silent peer is active"
-        )
+        assert not self.node_on(self.machines[1]).membership.active(), "a silent peer is active"
         self.check(self.network.alive())
         self.network.heal()
         self.await_agreement()
@@ -369,12 +360,8 @@ class Simulation:
     def check_clock(self, node: Node) -> None:
         """A node uses the wrong time only if its own clock is wrong and it has no other."""
         if node.knows_time and not node.has_right_time:
-            assert node.address == self.wrong_clock.address, (
-                "a wrong clock misled another node"
-            )
-            has_other_clock = any(
-                node.clock.skew(peer.id) for peer in node.membership.active()
-            )
+            assert node.address == self.wrong_clock.address, "a wrong clock misled another node"
+            has_other_clock = any(node.clock.skew(peer.id) for peer in node.membership.active())
             assert not has_other_clock, "a node trusts its own clock over the others"
 
     def check_time(self) -> None:

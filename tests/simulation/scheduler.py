@@ -44,9 +44,7 @@ class Scheduler:
         self._main = getcurrent()
         self._tasks: list[Task] = []
 
-    def spawn(
-        self, process: Process, target: Callable[[], object], delay_s: float = 0
-    ) -> None:
+    def spawn(self, process: Process, target: Callable[[], object], delay_s: float = 0) -> None:
         task = Task(target, self._main)
         task.process = process
         self._tasks.append(task)

@@ -23,9 +23,7 @@ def fill(node, size):
 def wait_for_acks(node, result, nodes):
     """Wait as a request thread would, and return the number of acks."""
     acks = []
-    node.network.spawn(
-        node, lambda: acks.append(node.replicator.wait_for_acks(result, nodes, 9))
-    )
+    node.network.spawn(node, lambda: acks.append(node.replicator.wait_for_acks(result, nodes, 9)))
     node.network.run(10, until=lambda: acks)
     return acks[0]
 

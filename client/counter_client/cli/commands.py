@@ -120,9 +120,7 @@ class GetCommand(click.Command):
 @click.option("--fresh", is_flag=True, help="Ask all nodes; --fresh=active skips dead ones.")
 @click.option("--fresh-active", is_flag=True, hidden=True)
 @click.pass_obj
-def get(
-    invocation: Invocation, names: tuple[str, ...], fresh: bool, fresh_active: bool
-) -> None:
+def get(invocation: Invocation, names: tuple[str, ...], fresh: bool, fresh_active: bool) -> None:
     """Print the values of one or more counters."""
     counters = invocation.connect()
     counts = {
@@ -175,9 +173,7 @@ def history(invocation: Invocation, name: str, last: int | None, csv: bool) -> N
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @click.option("--until", type=int, metavar="N", help="Stop at N or more, then run COMMAND.")
 @click.pass_obj
-def watch(
-    invocation: Invocation, name: str, command: tuple[str, ...], until: int | None
-) -> int:
+def watch(invocation: Invocation, name: str, command: tuple[str, ...], until: int | None) -> int:
     """Print a counter's value whenever it changes."""
     if command and "--" not in invocation.arguments:
         raise click.UsageError("watch takes one name; put -- before a command to run")

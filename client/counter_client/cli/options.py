@@ -119,9 +119,7 @@ def global_options() -> list[click.Option]:
 class CounterName(click.types.StringParamType):
     """A counter name or prefix, which the shell can complete from the cluster."""
 
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> str:
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         try:
             return os.fsencode(value).decode()  # Python decoded argv using the locale
         except UnicodeError:
@@ -134,9 +132,7 @@ class CounterName(click.types.StringParamType):
         invocation.timeout, invocation.quiet = 1.0, True
         try:
             with ctx:
-                counts = itertools.islice(
-                    invocation.connect().counts(incomplete), MAX_COMPLETIONS
-                )
+                counts = itertools.islice(invocation.connect().counts(incomplete), MAX_COMPLETIONS)
                 return [CompletionItem(name) for name, _ in counts]
         except (CounterError, OSError, ValueError):
             return []
