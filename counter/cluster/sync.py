@@ -244,6 +244,14 @@ class SyncState:
         """Return whether the peer has increments from another copy of this node."""
         return is_foreign_stamp(ack.stamp, self._stamps_sent) or self._store.is_forked(ack.vector)
 
+    def shares_own_replica(self, ack: Ack) -> bool:
+        """Return whether the peer has received any part of the replica that we write to."""
+        own = self._store.replica
+        if own is None:
+            return False
+        vectors = (self.acked, ack.vector, ack.partial)
+        return own in ack.busy or any(vector.get(own) for vector in vectors)
+
     def record_ack(self, ack: Ack, now: float) -> None:
         """Add to what the peer is known to have applied. Acks may arrive out of order."""
         with self._lock:

@@ -194,7 +194,7 @@ def clone(network, original):
     copy = network.start("copy:1")
     network.partition(["copy:1"])
     send_changes(original.store, copy.store)
-    copy.store.adopt_replicas(dict([original.store.last_dot()]))
+    copy.store.adopt_replicas(original.replicator._own_vector())
     copy.membership._table.own = original.membership.own
     copy.membership.restore(original.membership.members())
     copy.replicator._stamps._latest = original.replicator._stamps._latest
@@ -205,9 +205,10 @@ def clone(network, original):
     return copy
 
 
-def restore_snapshot(network, original):
+def restore_snapshot(network, original, increments_before=1):
     """Roll the node at h1:1 back by 20 increments, and return the restored node."""
-    original.increment()
+    for _ in range(increments_before):
+        original.increment()
     network.run(3)
     copy = clone(network, original)
     fill(original, 20)
@@ -237,6 +238,14 @@ def test_a_restored_snapshot_that_shuts_down_does_not_pass_on_its_fork(network, 
     assert trio[1].store.values() == trio[0].store.values()
 
 
+def test_a_snapshot_from_before_the_first_write_keeps_its_increments(network, trio):
+    """Each copy then picks a replica of its own, so no sequence number is reused."""
+    copy = restore_snapshot(network, trio[0], increments_before=0)
+    assert wait_for_acks(copy, copy.store.increment("a", 5, copy.now()), nodes=3) == 3
+    assert network.run(20, network.counts_agree) < 20
+    assert count(trio[1]) == 5
+
+
 def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
     trio[0].increment()
     network.run(3)
@@ -245,12 +254,19 @@ def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
     assert network.run(3, network.counts_agree) < 3
 
 
+def test_an_occasional_batch_does_not_delay_the_next_push(network, trio):
+    fill(trio[0], 100)
+    network.run(1, network.counts_agree)
+    states = trio[0].replicator._states.values()
+    assert all(state.next_push_at <= trio[0].clock.monotonic() for state in states)
+
+
 def test_a_faulty_peer_can_reset_a_node_at_most_once_a_minute(network):
     node = network.start("h1:1")
     ids = set()
     for expected in (1, 1, 2):
         node.increment()
-        node.replicator._recover_from_fork()
+        node.replicator._recover_from_fork(discard=True)
         ids.add(node.id)
         assert len(ids) == expected
         network.run(40)
