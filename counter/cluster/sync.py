@@ -155,6 +155,7 @@ class SyncState:
         self.push_cursor = NO_ACK  # where the next push starts; the first pull sets it
         self._push_goal: VersionVector = {}  # how far pushing has to get
         self.next_push_at = -inf
+        self.writes_pushed = 0  # the number of client writes before the latest push
 
         self._lock = threading.Lock()  # guards writes to the attributes below
         self.acked: VersionVector = {}  # what the peer is known to have applied
