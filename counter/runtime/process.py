@@ -21,7 +21,9 @@ log = logging.getLogger("counter.server")
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DUPLICATE_SIGNAL_S = 0.2  # timeout(1) and some shells deliver a signal twice
 POLL_INTERVAL_S = 0.5
-MAX_STALLED_POLLS = 20  # counted rather than timed, so that a paused process is not stalled
+# Stalls are measured in polls, because elapsed time would include time spent suspended.
+MAX_STALLED_POLLS = 20
+MAX_GC_PAUSE_S = 0.02
 
 
 class ThreadFailure(Exception):
@@ -118,14 +120,19 @@ def abort(error: Exception, cleanup: Callable[[], object], timeout_s: float) -> 
 
 
 def shorten_gc_pauses() -> None:
-    """Exempt objects that survive a full garbage collection from later ones.
+    """Exempt the objects that survive a slow garbage collection from later ones.
 
-    Otherwise each collection rescans every counter, which pauses all threads for half a
-    second per million. Reference counting still frees exempt objects.
+    A full collection scans every counter, which pauses all threads for half a second per
+    million. Reference counting still frees exempt objects, but their cycles leak. That is
+    why objects are exempted only when the state has grown enough to make a collection slow.
     """
+    started_at = 0.0
 
     def freeze_survivors(phase: str, info: dict[str, int]) -> None:
-        if phase == "stop" and info["generation"] == 2:
+        nonlocal started_at
+        if phase == "start":
+            started_at = time.process_time()
+        elif info["generation"] == 2 and time.process_time() - started_at >= MAX_GC_PAUSE_S:
             gc.freeze()
 
     gc.callbacks.append(freeze_survivors)

@@ -1,5 +1,6 @@
 """Start-up and supervision in a degraded environment."""
 
+import gc
 import os
 import signal
 import subprocess
@@ -7,7 +8,7 @@ import sys
 
 import pytest
 
-from counter.runtime import portability
+from counter.runtime import portability, process
 from tests.helpers import DEADLINE_S, PROGRAM, write_private
 
 HIDE_POSIX = """
@@ -91,3 +92,15 @@ def test_lock_file_is_exclusive(monkeypatch, tmp_path, fcntl):
     with portability.lock_file(path), pytest.raises(BlockingIOError):
         portability.lock_file(path)
     portability.lock_file(path).close()
+
+
+@pytest.mark.parametrize(("threshold_s", "freezes"), [(0, True), (float("inf"), False)])
+def test_only_a_slow_garbage_collection_freezes_objects(monkeypatch, threshold_s, freezes):
+    """Frozen reference cycles are never freed, so routine freezing would leak."""
+    calls = []
+    monkeypatch.setattr(process, "MAX_GC_PAUSE_S", threshold_s)
+    monkeypatch.setattr(gc, "freeze", lambda: calls.append("freeze"))
+    process.shorten_gc_pauses()
+    gc.collect()
+    gc.callbacks.pop()
+    assert bool(calls) == freezes
