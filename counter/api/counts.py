@@ -7,6 +7,7 @@ from counter.api import parameters
 from counter.api.handlers import JSON, AppContext, Request, json_response
 from counter.crdt.identifiers import Dot
 from counter.crdt.windows import parse_series
+from counter.dashboard.history import TOTAL
 from counter.http.protocol import HttpError, Response, Stream, stopping
 
 EVENT_INTERVAL_S = 0.1  # minimum time between events on a stream
@@ -121,10 +122,12 @@ def list_counts(request: Request) -> Response:
 
 def read_history(request: Request) -> Response:
     """GET /history/NAME: return a counter's last hour, and the last minute of the others."""
-    name = request.name
-    history = request.app.history.samples
-    latest = {other: values[-MAX_LATEST:] for other, values in history.items()}
-    fields = {"values": history.get(name, ()), "sum": history.get("", ()), "latest": latest}
+    history = request.app.history
+    fields = {
+        "values": history.values(request.name),
+        "sum": history.values(TOTAL),
+        "latest": history.latest(MAX_LATEST),
+    }
     return json_response(fields)
 
 

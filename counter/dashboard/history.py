@@ -1,6 +1,8 @@
 """Samples counter values for the dashboard's charts."""
 
+from array import array
 from collections import deque
+from collections.abc import Sequence
 
 from counter.cluster.joining import Readiness
 from counter.crdt.store import CounterStore
@@ -8,20 +10,16 @@ from counter.runtime.config import Clock
 
 STEP_S = 10  # the sampling interval
 MAX_SAMPLES = 360  # per counter: one hour
-MAX_COUNTERS = 500  # bounds the samples to about 7 MB
+MAX_COUNTERS = 500  # bounds the samples to about 1.5 MB
 TOTAL = ""  # the sum of all plain counters; windows would make it drop as they expire
 
 
 class History:
-    """The last hour of values for the most recently changed counters.
-
-    Attributes:
-        samples: Values by counter name, oldest first, with the most recently changed counter
-            last. It is replaced rather than mutated, so any thread may read it.
-    """
+    """The last hour of values for the most recently changed counters."""
 
     def __init__(self, store: CounterStore, clock: Clock, readiness: Readiness) -> None:
-        self.samples: dict[str, tuple[int, ...]] = {}
+        # Replaced rather than mutated, so any thread may read it.
+        self._samples: dict[str, Sequence[int]] = {}
         self._store = store
         self._clock = clock
         self._readiness = readiness
@@ -29,17 +27,25 @@ class History:
         self._values: dict[str, int] = {}  # every counter's value at that time
         self._store_version: object = None
 
+    def values(self, name: str) -> tuple[int, ...]:
+        """Return a counter's samples, oldest first, or none if it has not changed recently."""
+        return tuple(self._samples.get(name, ()))
+
+    def latest(self, count: int = MAX_SAMPLES) -> dict[str, tuple[int, ...]]:
+        """Return the last `count` samples of every counter, most recently changed last."""
+        return {name: tuple(values[-count:]) for name, values in self._samples.items()}
+
     def sweep(self) -> None:
         """Take a sample if one is due. Call this about once a second, from one thread."""
         step = int(self._clock() // STEP_S)
         if step == self._step or self._readiness.is_joining:  # catching up is not traffic
             return
         self._step = step
-        samples = self.samples.copy()
+        samples = self._samples.copy()
         for name, old_value in self._refresh_values():
             samples[name] = samples.pop(name, (old_value,))
-        self.samples = {
-            name: (*samples[name][1 - MAX_SAMPLES :], self._values[name])
+        self._samples = {
+            name: _compact([*samples[name][1 - MAX_SAMPLES :], self._values[name]])
             for name in list(samples)[-MAX_COUNTERS:]
             if name in self._values  # it may have expired or been deleted
         }
@@ -56,3 +62,11 @@ class History:
         old, self._values = self._values or new, new
         changed = (name for name, value in new.items() if value != old.get(name, 0))
         return [(name, old.get(name, 0)) for name in deque(changed, maxlen=MAX_COUNTERS)]
+
+
+def _compact(values: list[int]) -> Sequence[int]:
+    """Store values in 8 bytes each instead of 40, if they fit."""
+    try:
+        return array("q", values)
+    except OverflowError:
+        return values

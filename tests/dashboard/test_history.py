@@ -40,27 +40,32 @@ def test_history_starts_with_the_value_before_the_first_change(recording):
     recording.count(visits=3)
     recording.count()
     recording.count(visits=-5, orders=1)
-    assert recording.history.samples == {
+    assert recording.history.latest() == {
         "visits": (0, 3, 3, -2),
         "orders": (0, 1),
         "": (0, 3, 3, -1),
     }
 
 
+def test_values_beyond_64_bits_stay_exact(recording):
+    recording.count(visits=2**64 + 1)
+    assert recording.history.values("visits") == (0, 2**64 + 1)
+
+
 def test_repeated_sweeps_add_one_sample(recording):
     recording.count(visits=1)
     recording.store.increment("visits", 1, recording.now)
     recording.history.sweep()
-    assert recording.history.samples["visits"] == (0, 1)
+    assert recording.history.latest()["visits"] == (0, 1)
 
 
 def test_windows_are_not_in_the_sum(recording):
     """Otherwise the sum would drop whenever a window expires."""
     recording.count(**{"visits@1s:1": 5})
-    assert list(recording.history.samples.values()) == [(0, 5)]
+    assert list(recording.history.latest().values()) == [(0, 5)]
     recording.store.expire(recording.now + 1000, {})
     recording.count()
-    assert recording.history.samples == {}
+    assert recording.history.latest() == {}
 
 
 def test_initial_sync_does_not_appear_as_traffic():
@@ -69,7 +74,7 @@ def test_initial_sync_does_not_appear_as_traffic():
     recording.readiness.is_joining = False
     recording.pass_step()
     recording.count(visits=1)
-    assert recording.history.samples["visits"] == (1000, 1001)
+    assert recording.history.latest()["visits"] == (1000, 1001)
 
 
 def test_only_recently_changed_counters_have_a_history(recording, monkeypatch):
@@ -78,13 +83,13 @@ def test_only_recently_changed_counters_have_a_history(recording, monkeypatch):
     for number in range(5):
         recording.store.increment(f"counter-{number}", 1, recording.now)
     recording.count(visits=1)
-    assert len(recording.history.samples) == 5
-    assert "counter-0" not in recording.history.samples
+    assert len(recording.history.latest()) == 5
+    assert "counter-0" not in recording.history.latest()
     recording.count(**{"counter-0": 1})
-    assert recording.history.samples["counter-0"] == (1, 2)
+    assert recording.history.latest()["counter-0"] == (1, 2)
     for _ in range(8):
         recording.count()
-    assert recording.history.samples["visits"] == (1,) * 8
+    assert recording.history.latest()["visits"] == (1,) * 8
 
 
 def test_history_endpoint_returns_samples(start_node, monkeypatch):
