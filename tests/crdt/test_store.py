@@ -307,3 +307,11 @@ def test_concurrent_writers_lose_nothing_and_batches_replicate_atomically():
         assert peer.value("b", NOW) == peer.value("c", NOW)
     send_changes(store, peer)
     assert peer.values() == {"a": 6000, "b": 6000, "c": 6000}
+
+
+def test_abandoning_a_replica_wakes_the_subscribers_of_its_counters():
+    store, woken = CounterStore(), []
+    store.increment("visits", 1, NOW)
+    store.subscribe(lambda: woken.append("visits"), "visits")
+    store.abandon_replica()
+    assert woken == ["visits"]
