@@ -8,7 +8,6 @@ for durability share one commit.
 import contextlib
 import logging
 import sqlite3
-import sys
 import threading
 import time
 from typing import Any, NamedTuple
@@ -22,16 +21,17 @@ from counter.storage.datafile import DataFile, DataFileError, lock_data_file
 
 log = logging.getLogger("counter.storage")
 
-COMMIT_INTERVAL_S = 0.05  # unless a request is waiting for durability
+COMMIT_INTERVAL_S = 0.05  # between commits; a request for durability commits immediately
 IDLE_INTERVAL_S = 30.0  # an idle node still deletes expired rows and checks its file
 RETRY_S = 5.0  # the minimum delay after a failure
+RETRY_COST_FACTOR = 10  # each attempt rereads the file, so wait this many times as long as it took
 
 
 class Status(NamedTuple):
     """The health of the data file."""
 
     ok: bool  # the last transaction succeeded
-    lag_increments: int  # in memory but not in the file
+    lag_increments: int  # in memory but not known to be in the file
     lag_s: float  # since the file was last up to date
     error: str | None  # why the last transaction failed
 
@@ -42,7 +42,7 @@ class DataWriter:
     If the file fails later, the node carries on in memory while the writer retries.
 
     Attributes:
-        metadata: What the previous process passed to set_metadata().
+        loaded_metadata: What the previous process passed to set_metadata().
         is_copy: Whether the file was copied, so that the previous process may still run.
 
     Raises:
@@ -57,7 +57,7 @@ class DataWriter:
         self._is_stopping = False
         self._dirty = threading.Event()  # there is something to save
         self._urgent = threading.Event()  # and somebody is waiting for it
-        self._metadata: dict[str, Any] | None = None
+        self._pending_metadata: dict[str, Any] | None = None
 
         # After start(), only the thread assigns the rest. Other threads read without a lock,
         # because the values that they read are replaced rather than mutated.
@@ -68,9 +68,10 @@ class DataWriter:
         self._lag_since = time.monotonic()
         self._resources = contextlib.ExitStack()
         try:
+            self._open()
             # The store is empty, so its log will start with the file's cancellations.
-            self._saved_cancellations = self._open()
-            self.metadata = self._file.read_metadata()
+            self._saved_cancellations = self._merge_file()
+            self.loaded_metadata = self._file.read_metadata()
             self.is_copy = self._file.is_copy()
             self._saved = self._file.vector
         except BaseException:
@@ -78,6 +79,7 @@ class DataWriter:
             raise
 
     def start(self) -> None:
+        """Start the thread that saves changes."""
         self._thread.start()
 
     def stop(self, timeout_s: float) -> bool:
@@ -90,8 +92,8 @@ class DataWriter:
 
     def set_metadata(self, metadata: dict[str, Any]) -> None:
         """Have the next transaction save a JSON object, which the caller must not mutate."""
-        if metadata != self._metadata:
-            self._metadata = metadata
+        if metadata != self._pending_metadata:
+            self._pending_metadata = metadata
             self._dirty.set()
 
     def wait_until_saved(self, dot: Dot, timeout_s: float) -> bool:
@@ -123,40 +125,52 @@ class DataWriter:
 
     def _run(self) -> None:
         while True:
+            # Clear the events and subscribe before saving. A change or a stop() that arrives
+            # during the transaction then causes another one.
             self._urgent.clear()
             self._dirty.clear()
+            self._store.subscribe(self._dirty.set)
             is_last = self._is_stopping
-            self._store.subscribe(self._dirty.set)  # before saving, so that nothing is missed
             started_at = time.monotonic()
-            try:
-                if self._error is not None:
-                    self._open()
-                self._save()
-            except (sqlite3.Error, OSError, DataFileError) as error:
-                self._fail(str(error))
-            if is_last and (self._error is not None or self._count_unsaved() == 0):
+            succeeded = self._try_save()
+            if is_last and (not succeeded or self._count_unsaved() == 0):
                 break
-            if self._error is not None:
-                # Every attempt rereads the file, so back off further if it is large.
-                self._urgent.wait(RETRY_S + 10 * (time.monotonic() - started_at))
-                continue
-            self._urgent.wait(COMMIT_INTERVAL_S)
-            if not self._dirty.is_set():
-                self._dirty.wait(IDLE_INTERVAL_S)
-                self._lag_since = time.monotonic()
+            if succeeded:
+                self._wait_for_changes()
+            else:
+                self._urgent.wait(RETRY_S + RETRY_COST_FACTOR * (time.monotonic() - started_at))
         self._resources.close()
 
-    def _open(self) -> int:
-        """Lock, verify and merge the file. Return how many cancellations it contains."""
+    def _wait_for_changes(self) -> None:
+        self._urgent.wait(COMMIT_INTERVAL_S)
+        if not self._dirty.is_set():
+            self._dirty.wait(IDLE_INTERVAL_S)
+            self._lag_since = time.monotonic()
+
+    def _try_save(self) -> bool:
+        try:
+            if self._error is not None:  # the previous failure closed the file
+                self._open()
+                self._merge_file()
+            self._save()
+        except (sqlite3.Error, OSError, DataFileError) as error:
+            self._fail(str(error))
+            return False
+        return True
+
+    def _open(self) -> None:
         # Drain the garbage even if the file stays unusable. Expired rows that remain in the
         # file are harmless, and are deleted after the next restart.
-        garbage, _, _ = self._store.checkpoint(self._store.vector(), sys.maxsize)
-        self._abandoned |= garbage.replicas
+        self._abandoned |= self._store.take_garbage().replicas
         config = self._config
         self._resources.enter_context(lock_data_file(config.data))
         self._file = DataFile(config.data, config.cluster, config.fsync == "always")
         self._resources.callback(self._file.close)
-        self._file.save([], Garbage(replicas=self._abandoned))  # or merging would revive them
+
+    def _merge_file(self) -> int:
+        """Merge the file into the store, and return how many cancellations it contains."""
+        if self._abandoned:  # delete these first, so that they do not return to the store
+            self._file.save(changes=[], garbage=Garbage(replicas=self._abandoned))
         cancellations = 0
         for change in self._file.changes():
             self._store.merge(change)
@@ -169,7 +183,7 @@ class DataWriter:
             self._file.vector, self._saved_cancellations
         )
         self._abandoned |= garbage.replicas
-        metadata = self._metadata
+        metadata = self._pending_metadata
         self._file.save(changes, garbage, None if metadata is self._saved_metadata else metadata)
         self._file.check_still_linked()
         if self._error is not None:

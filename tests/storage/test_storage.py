@@ -89,7 +89,7 @@ def test_file_from_version_2_0_loads_with_the_same_counts(tmp_path):
     with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
         db.executescript(Path(__file__).with_name("format4.sql").read_text(encoding="utf-8"))
     store, writer = start_writer(tmp_path / "data")
-    assert writer.metadata == {"node": "33333333-0000-8000"}
+    assert writer.loaded_metadata == {"node": "33333333-0000-8000"}
     assert store.increment_many({"ü": 1, "w@1h": 2}, NOW, "key").is_replay
     assert writer.stop(DEADLINE_S)
     assert list_values(load(tmp_path / "data")) == {
@@ -240,7 +240,7 @@ def test_metadata_survives_a_restart_and_a_copy_is_recognized(tmp_path):
         _, writer = start_writer(tmp_path / name)
         writer.set_metadata({"node": id})
         assert writer.stop(DEADLINE_S)
-        return writer.metadata, writer.is_copy
+        return writer.loaded_metadata, writer.is_copy
 
     assert restart("original", "1") == ({}, False)
     assert restart("original", "2") == ({"node": "1"}, False)
@@ -258,3 +258,20 @@ def test_abandoned_replica_is_replaced_in_the_file(tmp_path):
     send_changes(clone, store)
     assert writer.stop(DEADLINE_S)
     assert load(tmp_path / "data").values() == {"a": 1, "b": 1}
+
+
+def test_a_failed_start_leaves_a_file_readable_by_version_2_0(tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
+        db.executescript(Path(__file__).with_name("format4.sql").read_text(encoding="utf-8"))
+        db.executescript("UPDATE item SET crc = 0")
+        with pytest.raises(DataFileError, match="damaged"):
+            open_writer(tmp_path / "data")
+        assert db.execute("PRAGMA user_version").fetchone() == (4,)
+
+
+def test_damaged_metadata_is_not_mistaken_for_an_old_node_id(tmp_path):
+    save(tmp_path / "data", make_store())
+    with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
+        db.executescript("UPDATE cluster SET node = 'X{},0]'")
+    with pytest.raises(DataFileError, match="damaged"):
+        open_writer(tmp_path / "data")
