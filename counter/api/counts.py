@@ -6,7 +6,7 @@ import time
 from counter.api import parameters
 from counter.api.handlers import JSON, AppContext, Request, json_response
 from counter.crdt.identifiers import Dot
-from counter.crdt.windows import parse_series
+from counter.crdt.windows import is_windowed, parse_series
 from counter.dashboard.history import TOTAL
 from counter.http.protocol import HttpError, Response, Stream, stopping
 
@@ -84,7 +84,7 @@ def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
 def describe_counter(app: AppContext, name: str, last: int | None) -> dict[str, object]:
     """Return a counter's response fields, including its `last` windows if it has any."""
     now = app.now()
-    if "@" not in name:
+    if not is_windowed(name):
         return {"name": name, "count": app.store.value(name, now)}
     windows = []
     for start_s, value in app.store.windows(name, last or 1, now):

@@ -26,7 +26,7 @@ from counter.crdt.errors import (
 )
 from counter.crdt.identifiers import Key, format_increment_id
 from counter.crdt.store import NO_BOUNDS, IncrementResult
-from counter.crdt.windows import parse_series
+from counter.crdt.windows import any_windowed, is_windowed, parse_series
 from counter.http.protocol import Headers, HttpError, Response, stopping
 
 MAX_ACKS = 999_999
@@ -93,7 +93,7 @@ def increment_many(request: Request) -> Response:
 def reset(request: Request) -> Response:
     """POST /reset/NAME: set a counter to a value. DELETE /count/NAME sets it to 0."""
     app, name = request.app, request.name
-    if "@" in name:
+    if is_windowed(name):
         raise HttpError(400, "a windowed counter cannot be reset; its windows expire")
     body = request.body if request.head.method == "POST" else b""
     value = parameters.parse_amount(body, request.query, "to", default=0, allow_zero=True)
@@ -145,7 +145,7 @@ def to_http_error(error: NotCounted) -> HttpError:
 
 def _retry_after(name: str, at: float, now: float) -> Headers:
     """Return a Retry-After header for the end of the window at `at`, if that lies ahead."""
-    if "@" not in name:
+    if not is_windowed(name):
         return ()
     series = parse_series(name)
     seconds = math.ceil(series.start_of(series.index_at(at) + 1) - now)
@@ -162,7 +162,7 @@ def _admit_write(request: Request, names: Iterable[str]) -> Key | None:
     if request.grant is not FULL_ACCESS:
         request.grant.check_write(names)
     header = request.head.headers.get("idempotency-key")
-    if header is not None or "@" in "".join(names):
+    if header is not None or any_windowed(names):
         _require_cluster_time(app)
     if header is None:
         return None

@@ -20,6 +20,7 @@ from counter.crdt.windows import (
     MAX_NAME,
     expiry_time,
     is_plain_name,
+    is_windowed,
     parse_series,
     resolve_name,
 )
@@ -50,7 +51,7 @@ PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME}}}")
 @lru_cache(maxsize=16_384)
 def check_name(name: str) -> None:
     """Validate a counter name. Recently seen valid names are not checked again."""
-    if "@" in name:
+    if is_windowed(name):
         try:
             parse_series(name)
         except ValueError as error:
@@ -78,7 +79,8 @@ def parse_prefix(query: Query) -> str:
 def parse_amount(body: bytes, query: Query, name: str, default: int, allow_zero: bool) -> int:
     """Return the integer called `name` from the query or the body, or else `default`."""
     fields = parse_fields(body, name)
-    if fields.keys() - {name} or (fields and name in query):
+    has_other_fields = bool(fields.keys() - {name})
+    if has_other_fields or (name in fields and name in query):
         detail = f'send "{name}" either in the query or as the only field of the body'
         raise HttpError(400, detail)
     if name in query:
@@ -183,7 +185,7 @@ def parse_last(query: Query, name: str) -> int | None:
     """Return how many windows of a series the client wants to see, or None."""
     if "last" not in query:
         return None
-    if "@" not in name:
+    if not is_windowed(name):
         raise HttpError(400, f"last requires a windowed counter, such as {name}@1h")
     return parse_integer(query, "last", parse_series(name).keep + 1)
 
@@ -228,7 +230,7 @@ def parse_event_time(text: str, names: Iterable[str], now: float) -> float:
         HttpError: The time is malformed, in the future, or in a window that has expired.
     """
     at = _parse_time(text)
-    series = [name for name in names if "@" in name]
+    series = [name for name in names if is_windowed(name)]
     if not series:
         raise HttpError(400, "at requires a windowed counter, such as NAME@1d")
     if at > now + MAX_CLOCK_LEAD_S:

@@ -85,7 +85,7 @@ def handle_request(app: AppContext, head: RequestHead, connection: RequestHandle
         response = increments.to_http_error(error).to_response()
     except MemoryError:
         raise  # a write may be half applied, so the node has to exit
-    except Exception:
+    except Exception:  # a bug in one handler must not drop the connection without a response
         log.exception("request failed: method=%s path=%s", head.method, head.path)
         response = HttpError(500, "internal error; see the node's log").to_response()
     if cors_headers:

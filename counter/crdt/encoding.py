@@ -38,7 +38,8 @@ def decode_change(fields: Any) -> Change:
         ValueError: The input is malformed, or no node could have produced it.
     """
     try:
-        return _cancellation(*fields) if len(fields) == 3 else _delta(*fields)
+        is_cancellation = len(fields) == len(Cancellation._fields)
+        return _cancellation(*fields) if is_cancellation else _delta(*fields)
     except (ValueError, TypeError, AttributeError) as error:
         raise ValueError(f"invalid change: {error}") from None
 
@@ -46,8 +47,8 @@ def decode_change(fields: Any) -> Change:
 def _cancellation(cancelled: Any, kept: Any, batch: Any) -> Cancellation:
     if cancelled == kept:
         raise ValueError("an increment cannot cancel itself")
-    dot = _dot(*cancelled)
-    return Cancellation(dot, _dot(*kept), _batch(batch, last_sequence=dot[1]))
+    replica, sequence = _dot(*cancelled)
+    return Cancellation((replica, sequence), _dot(*kept), _batch(batch, sequence))
 
 
 def _delta(
@@ -83,7 +84,8 @@ def _record(replica: Replica, fields: Any) -> IdempotencyRecord:
         raise ValueError("an idempotency record belongs to another replica")
     if not (key.isascii() and key.isprintable() and 0 < len(key) <= MAX_KEY):
         raise ValueError("malformed idempotency key")
-    if _integer(number, 0, MAX_SEQUENCE) and not SESSION.fullmatch(key):
+    number = _integer(number, 0, MAX_SEQUENCE)
+    if record.is_in_session and not SESSION.fullmatch(key):
         raise ValueError("malformed session")
     if type(is_reset) is not bool or (is_reset and len(batch) != 1):
         raise ValueError("malformed reset")
@@ -102,7 +104,8 @@ def _reset(sequence: Any, baselines: Any, value: Any = 0) -> Reset:
 
 
 def _batch(pairs: Any, last_sequence: int) -> Batch:
-    _integer(len(pairs), 1, min(last_sequence, MAX_BATCH))
+    if not 1 <= len(pairs) <= min(last_sequence, MAX_BATCH):
+        raise ValueError("a batch is empty or too large")
     return tuple(
         (_name(name), _integer(amount, -MAX_AMOUNT, MAX_AMOUNT)) for name, amount in pairs
     )

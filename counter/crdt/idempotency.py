@@ -107,7 +107,8 @@ class IdempotencyTable:
         self._logs: defaultdict[Replica, RecordLog] = defaultdict(RecordLog)
         self._home_records: dict[str, IdempotencyRecord] = {}  # by session
         self._other_records = HashIndex()  # by (key, number)
-        # By session and sorted by number: failovers that a home record may yet cancel.
+        # Requests that were counted away from their session's home, which may turn out to have
+        # counted them too. Keyed by session and sorted by number.
         self._failovers: dict[str, list[PackedRecord]] = {}
 
     def find_original(self, request: IdempotencyRecord) -> IdempotencyRecord | None:
@@ -118,12 +119,10 @@ class IdempotencyTable:
             StaleSession: The session has moved past the request's number.
         """
         home = None
-        if request.number:
-            home = self._home_records.get(request.key)
-            failovers = self._failovers.get(request.key)
-            latest = _number(failovers[-1]) if failovers else home.number if home else 0
-            if request.number < latest:
+        if request.is_in_session:
+            if request.number < self._latest_number(request.key):
                 raise StaleSession
+            home = self._home_records.get(request.key)
         if home and home.number == request.number:
             records = [home]
         else:
@@ -159,7 +158,7 @@ class IdempotencyTable:
                 kept, duplicate = sorted((record, other))
                 cancellations.append(Cancellation(duplicate.dot, kept.dot, duplicate.batch))
         self._other_records.add((record.key, record.number), packed)
-        if record.number:
+        if record.is_in_session:
             insort(self._failovers.setdefault(record.key, []), packed, key=_number)
             cancellations += self._cancel_failovers(record.key)
         return cancellations
@@ -176,6 +175,13 @@ class IdempotencyTable:
             if not log:
                 del self._logs[replica]
         return [self._unindex(packed) for packed in expired]
+
+    def _latest_number(self, session: str) -> int:
+        # Failovers up to the home's number have been removed, so any that remain are later.
+        if failovers := self._failovers.get(session):
+            return _number(failovers[-1])
+        home = self._home_records.get(session)
+        return home.number if home else 0
 
     def _same_key(self, record: IdempotencyRecord) -> list[IdempotencyRecord]:
         key = (record.key, record.number)

@@ -28,6 +28,7 @@ from .idempotency import IdempotencyTable, PackedRecord, pack_record, unpack_rec
 from .identifiers import Dot, Replica
 from .snapshot import PackedReset, ReplicaSnapshot, Snapshot, Tail
 from .table import CounterTable
+from .windows import is_windowed
 
 T = TypeVar("T")
 
@@ -46,7 +47,8 @@ class ReplicaState:
 
     def erased_through(self, name: str) -> int:
         """Return the sequence up to which resets have erased a counter's increments."""
-        return self.baselines.get(name, NO_ENTRY)[0]
+        sequence, _ = self.baselines.get(name, NO_ENTRY)
+        return sequence
 
     def has_increments(self, name: str) -> bool:
         """Return whether the replica has incremented a counter since it was last reset."""
@@ -89,7 +91,12 @@ class State:
         self._maybe_deleted: set[str] = set()  # see sweep_deleted()
         self._changed: set[str] = set()  # see take_changed()
 
+    def value(self, counter: str) -> int:
+        """Return the value of a counter or window, or 0 if it does not exist."""
+        return self.counters.values.get(counter, 0)
+
     def has_applied(self, dot: Dot) -> bool:
+        """Return whether the version vector includes an increment."""
         replica, sequence = dot
         return self.vector.get(replica, 0) >= sequence
 
@@ -125,12 +132,14 @@ class State:
                 self.vector[replica] = self.vector.get(replica, 0) + 1
                 return replica, self.vector[replica]
             self.counters.create(name)
+        # A replica stores one reset per counter, so this one inherits its predecessor's baselines.
         replaced = self._replicas[replica].resets.get(name)
         baselines = replaced.unpack().baselines if replaced else {}
         for other, state in self._replicas.items():
             sequence, total = state.entries.get(name, NO_ENTRY)
             if sequence > state.erased_through(name):
-                # Not `sequence`: a cancellation refers to the end of the increment's batch.
+                # Erase through the replica's latest sequence. A cancellation names the last
+                # increment of a batch, which must count as erased if this one does.
                 baselines[other] = (self.vector[other], total)
             elif name in state.baselines:
                 eraser, erased_at = state.erased_by[name]
@@ -143,7 +152,8 @@ class State:
     def add_record(self, record: IdempotencyRecord) -> None:
         """Store an idempotency record and cancel any duplicates that it reveals."""
         for cancellation in self.records.add(record):
-            # Otherwise each node that joins would add one more, citing a later home record.
+            # A node that joins later detects the same duplicate through a newer home record.
+            # Skipping implied cancellations keeps the log from growing with every join.
             if not self.cancellations.implies(cancellation):
                 self.merge_cancellation(cancellation)
 
@@ -205,7 +215,8 @@ class State:
     def _apply_delta(self, replica: Replica, delta: PartialDelta, applied: int) -> None:
         state = self._replicas[replica]
         for name, entry in delta.entries.items():
-            if entry[0] > applied:
+            sequence, _ = entry
+            if sequence > applied:
                 previous = state.entries.pop(name, NO_ENTRY)
                 state.entries[name] = entry
                 baseline = state.baselines.get(name, NO_ENTRY)
@@ -229,7 +240,7 @@ class State:
             self.counters.create(name)
         values[name] += amount
         self._changed.add(name)
-        if values[name] == 0 and "@" not in name:
+        if values[name] == 0 and not is_windowed(name):
             self._maybe_deleted.add(name)
 
     # Cancellations
@@ -243,9 +254,9 @@ class State:
 
     def _apply_cancellation(self, cancellation: Cancellation) -> None:
         """Subtract the duplicate batch, or defer that until both dots have been applied."""
-        for dot in (cancellation.cancelled, cancellation.kept):
-            if not self.has_applied(dot):
-                self._pending[dot[0]].append(cancellation)
+        for replica, sequence in (cancellation.cancelled, cancellation.kept):
+            if not self.has_applied((replica, sequence)):
+                self._pending[replica].append(cancellation)
                 return
         replica, sequence = cancellation.cancelled
         state = self._replicas[replica]
@@ -253,14 +264,15 @@ class State:
         for name, amount in cancellation.batch:  # "v@60m" and "v@1h" are the same counter
             amounts[name] += amount
         for name, amount in amounts.items():
-            has_expired = "@" in name and name not in state.entries
+            has_expired = is_windowed(name) and name not in state.entries
             if amount == 0 or has_expired or sequence <= state.erased_through(name):
                 continue
             cancelled = state.cancelled.setdefault(name, {})
-            if sequence not in cancelled:  # a request counted three times is cancelled twice
+            # With three copies of a request, two cancellations can name the same duplicate.
+            if sequence not in cancelled:
                 cancelled[sequence] = amount
                 self._adjust(name, -amount)
-                self._choose_reset_value(name, {})
+                self._reconcile_resets(name, new={})  # the duplicate may have been a reset
 
     # Resets
 
@@ -278,13 +290,17 @@ class State:
             erased = _total_since(previous, entry) - _total_since(baseline, entry)
             cancelled = state.cancelled.get(name, {})
             for sequence in list(cancelled):
-                if sequence <= baseline[0]:
+                if sequence <= state.erased_through(name):
                     erased -= cancelled.pop(sequence)  # already subtracted
             self._adjust(name, -erased)
-        self._choose_reset_value(name, {dot: reset.value} if reset.value else {})
+        self._reconcile_resets(name, {dot: reset.value} if reset.value else {})
 
-    def _choose_reset_value(self, name: str, new: dict[Dot, int]) -> None:
-        """Of concurrent resets to a value, let only the one with the greatest dot count."""
+    def _reconcile_resets(self, name: str, new: dict[Dot, int]) -> None:
+        """Keep only one value of concurrent resets. The reset with the greatest dot wins.
+
+        Each value has already been added as an increment, so two concurrent resets to 100 add
+        up to 200. This subtracts the losers' values, adjusting for what it subtracted before.
+        """
         before = self._reset_values.pop(name, {})
         after = {}
         for (replica, sequence), value in (before | new).items():
@@ -338,7 +354,9 @@ class State:
 
 def _total_since(baseline: Entry, entry: Entry) -> int:
     """Return the sum of a replica's increments after `baseline`, up to `entry`."""
-    return entry[1] - baseline[1] if entry[0] > baseline[0] else 0
+    erased_through, erased_total = baseline
+    sequence, total = entry
+    return total - erased_total if sequence > erased_through else 0
 
 
 def _overridden(reset_values: dict[Dot, int]) -> int:

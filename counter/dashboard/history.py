@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from counter.cluster.joining import Readiness
 from counter.crdt.store import CounterStore
+from counter.crdt.windows import is_windowed
 from counter.runtime.config import Clock
 
 STEP_S = 10  # the sampling interval
@@ -58,7 +59,7 @@ class History:
         self._store_version = version
         # Scanning a copy lets increments continue in the meantime.
         new = self._store.values()
-        new[TOTAL] = sum(value for name, value in new.items() if "@" not in name)
+        new[TOTAL] = sum(value for name, value in new.items() if not is_windowed(name))
         old, self._values = self._values or new, new
         changed = (name for name, value in new.items() if value != old.get(name, 0))
         return [(name, old.get(name, 0)) for name in deque(changed, maxlen=MAX_COUNTERS)]

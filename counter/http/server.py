@@ -173,6 +173,7 @@ class RequestHandler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
     server: Server
     rfile: BufferedReader
+    raw_requestline: bytes
 
     def setup(self) -> None:
         """Wrap the socket for TLS, leaving the handshake to handle()."""
@@ -182,10 +183,8 @@ class RequestHandler(BaseHTTPRequestHandler):
         self._accepted_socket = self.request
         self.request.setblocking(True)  # on BSD it inherits the listener's mode
         self._is_tls = self.request.recv(1, socket.MSG_PEEK) == bytes([TLS_HANDSHAKE])
-        if self._is_tls and self.server.tls:
-            self.request = self.slot.socket = self.server.tls.server.wrap_socket(
-                self.request, server_side=True, do_handshake_on_connect=False
-            )
+        if self._is_tls and (tls := self.server.tls):
+            self.request = self.slot.socket = tls.wrap_accepted(self.request)
         super().setup()
 
     def handle(self) -> None:
@@ -214,7 +213,7 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def parse_request(self) -> bool:
         """Parse strictly. The base class accepts malformed headers and rewrites paths."""
-        line = self.raw_requestline  # type: ignore[attr-defined]
+        line = self.raw_requestline
         if line == b"\r\n":  # some clients send one after a body (RFC 9112 section 2.2)
             self.close_connection = self.slot.interruption is not None
             return False

@@ -3,6 +3,7 @@
 import contextlib
 import logging
 import os
+import socket
 import ssl
 from collections.abc import Callable
 
@@ -100,6 +101,10 @@ class Certificates:
             server.verify_mode = ssl.CERT_OPTIONAL
         self.server = server
         self.client = client
+
+    def wrap_accepted(self, sock: socket.socket) -> ssl.SSLSocket:
+        """Wrap an incoming connection. The caller has to perform the handshake."""
+        return self.server.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
 
     def have_changed(self) -> bool:
         """Return whether any file was modified since the last read()."""

@@ -135,7 +135,7 @@ BREAKS = {
     ),
     # 6. A reset erases exactly what it has seen.
     "a baseline may be ahead of what a node has applied": Break(
-        STATE, " if entry[0] > baseline[0] else 0", ""
+        STATE, " if sequence > erased_through else 0", ""
     ),
     "a baseline covers the whole batch of a counter's last increment": Break(
         STATE, "(self.vector[other], total)", "(sequence, total)"
