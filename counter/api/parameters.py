@@ -65,6 +65,7 @@ def check_name(name: str) -> None:
 
 
 def parse_prefix(query: Query) -> str:
+    """Return the prefix that listed names must have, by default an empty one."""
     prefix = query.get("prefix", "")
     if not PREFIX.fullmatch(prefix):
         raise HttpError(
@@ -102,6 +103,7 @@ def parse_fields(body: bytes, name: str) -> dict[str, Any]:
 
 
 def parse_amount_text(text: str) -> int:
+    """Parse a decimal integer with an optional minus sign and no leading zeros."""
     if not AMOUNT.match(text):
         raise HttpError(400, INVALID_AMOUNT.format(text))
     return int(text)
@@ -140,6 +142,7 @@ def parse_batch(body: bytes) -> dict[str, int]:
 
 
 def parse_json_object(body: bytes) -> dict[str, Any]:
+    """Parse a body that must be a JSON object with unique keys."""
     try:
         fields = JSON.decode(body.decode())
     except (ValueError, RecursionError):

@@ -105,4 +105,5 @@ def parse_grant(words: list[str], location: str) -> Grant:
 
 
 def hash_text(text: str) -> str:
+    """Return the SHA-256 digest of a string in hexadecimal."""
     return hashlib.sha256(text.encode()).hexdigest()

@@ -49,6 +49,7 @@ class ExpiryQueue(Generic[T]):
         self._items: dict[float, list[T]] = {}
 
     def add(self, deadline: float, item: T) -> None:
+        """Queue an item that becomes due at `deadline`."""
         if deadline not in self._items:
             self._items[deadline] = []
             heapq.heappush(self._deadlines, deadline)
@@ -76,14 +77,17 @@ class HashIndex:
         self._buckets: dict[int, bytes | tuple[bytes, ...]] = {}
 
     def candidates(self, key: Hashable) -> tuple[bytes, ...]:
+        """Return the items whose keys have the same hash as this one."""
         bucket = self._buckets.get(hash(key), ())
         return (bucket,) if isinstance(bucket, bytes) else bucket
 
     def add(self, key: Hashable, item: bytes) -> None:
+        """Store an item under a key, in addition to any others."""
         others = self.candidates(key)
         self._buckets[hash(key)] = (*others, item) if others else item
 
     def remove(self, key: Hashable, item: bytes) -> None:
+        """Remove an item that was stored under this key."""
         if others := tuple(other for other in self.candidates(key) if other != item):
             self._buckets[hash(key)] = others
         else:

@@ -32,10 +32,12 @@ CLOCK_STEP_S = 5.0  # a smaller step backwards merely delays expiry by that much
 
 
 def pack_record(record: IdempotencyRecord) -> PackedRecord:
+    """Serialize a record into bytes that sort by its sequence."""
     return HEADER.pack(record.sequence, record.expires_at) + marshal.dumps(tuple(record))
 
 
 def unpack_record(packed: PackedRecord) -> IdempotencyRecord:
+    """Restore a record that pack_record() serialized."""
     return IdempotencyRecord._make(marshal.loads(packed[HEADER.size :]))
 
 
@@ -59,6 +61,7 @@ class RecordLog:
         return bool(self._runs)
 
     def append(self, packed: PackedRecord, expires_at: float) -> None:
+        """Add the replica's next record, which expires at the given Unix time."""
         if not self._runs or expires_at < self._last_expiry - CLOCK_STEP_S:
             self._runs.append([])
         self._runs[-1].append(packed)
@@ -73,6 +76,7 @@ class RecordLog:
                 return
 
     def after(self, sequence: int) -> list[PackedRecord]:
+        """Return the records after `sequence`, in order."""
         records = []
         for run in self._runs:
             records += run[index_after(run, sequence) :]

@@ -27,9 +27,11 @@ class PackedReset(NamedTuple):
 
     @classmethod
     def pack(cls, reset: Reset) -> "PackedReset":
+        """Serialize a reset, keeping its sequence accessible."""
         return cls(reset.sequence, marshal.dumps((reset.baselines, reset.value)))
 
     def unpack(self) -> Reset:
+        """Return the reset, with a new copy of its baselines."""
         return Reset(self.sequence, *marshal.loads(self.data))
 
 

@@ -68,6 +68,7 @@ class PartialDelta:
     resets: dict[str, Reset] = field(default_factory=dict)
 
     def extend(self, page: Delta) -> None:
+        """Add the page that follows `page_end`."""
         self.page_end, self.through = page.page_end, page.through
         _append(self.entries, page.entries)
         self.records.extend(map(pack_record, page.records))

@@ -94,6 +94,7 @@ class HttpError(Exception):
         self.extensions = extensions
 
     def to_response(self) -> Response:
+        """Return the response that reports this error."""
         problem = {
             "type": f"/problems/{self.cause}" if self.cause else "about:blank",
             "title": HTTPStatus(self.status).phrase,

@@ -45,6 +45,8 @@ examples:
 
 
 def integer(minimum: int, maximum: int) -> Callable[[str], int]:
+    """Return a parser for integers in an inclusive range."""
+
     def parse(text: str) -> int:
         if not INTEGER.match(text) or not minimum <= int(text) <= maximum:
             raise argparse.ArgumentTypeError(
@@ -56,6 +58,8 @@ def integer(minimum: int, maximum: int) -> Callable[[str], int]:
 
 
 def seconds(minimum: float) -> Callable[[str], float]:
+    """Return a parser for durations of at least `minimum` seconds."""
+
     def parse(text: str) -> float:
         if not SECONDS.match(text) or float(text) < minimum:
             raise argparse.ArgumentTypeError(
@@ -67,6 +71,7 @@ def seconds(minimum: float) -> Callable[[str], float]:
 
 
 def address(text: str) -> str:
+    """Parse HOST:PORT into its canonical form."""
     try:
         return parse_address(text)
     except ValueError as error:
@@ -74,10 +79,12 @@ def address(text: str) -> str:
 
 
 def addresses(text: str) -> list[str]:
+    """Parse a comma-separated list of HOST:PORT."""
     return [address(part) for part in text.split(",") if part.strip()]
 
 
 def origin(text: str) -> str:
+    """Parse a web origin (RFC 6454), or * for any."""
     text = text.lower()
     if text not in ("*", "null") and not ORIGIN.match(text):
         raise argparse.ArgumentTypeError(f"{text!r} is not an origin, such as https://example.org")
@@ -85,6 +92,7 @@ def origin(text: str) -> str:
 
 
 def host_name(text: str) -> str:
+    """Parse a host name, or * for any."""
     text = text.lower()
     if text != "*" and not HOST.match(text):
         raise argparse.ArgumentTypeError(
