@@ -24,7 +24,8 @@ def test_node_describes_itself(start_node, tmp_path):
 
 def test_node_lists_its_peers(cluster):
     node, *others = cluster
-    node.post("/increment?acks=3")  # ensures that both peers have responded
+    node.post("/increment?acks=3")
+    wait_until(lambda: all(peer.version for peer in node.node.membership.active()))
     peers = node.get("/peers").json()["peers"]
     ids = {other.address: other.node.membership.own.id for other in others}
     assert {peer["address"]: peer["id"] for peer in peers} == ids
