@@ -82,7 +82,7 @@ class Certificates:
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._loaded_mtimes: list[int] = []
+        self._loaded_versions: list[tuple[int, int]] = []
 
     def read(self) -> None:
         """Load or reload the files. Open connections are unaffected.
@@ -90,7 +90,7 @@ class Certificates:
         Raises:
             ValueError: A file is invalid. The previous contexts remain in effect.
         """
-        self._loaded_mtimes = self._mtimes()
+        self._loaded_versions = self._file_versions()
         server = self._create_context(ssl.PROTOCOL_TLS_SERVER)
         client = self._create_context(ssl.PROTOCOL_TLS_CLIENT)
         if not self._config.tls_ca:
@@ -107,15 +107,16 @@ class Certificates:
         return self.server.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
 
     def have_changed(self) -> bool:
-        """Return whether any file was modified since the last read()."""
-        return self._mtimes() != self._loaded_mtimes
+        """Return whether any file or its permissions changed since the last read()."""
+        return self._file_versions() != self._loaded_versions
 
-    def _mtimes(self) -> list[int]:
-        mtimes = []
+    def _file_versions(self) -> list[tuple[int, int]]:
+        versions = []
         for path in (self._config.tls_cert, self._config.tls_key, self._config.tls_ca):
             with contextlib.suppress(OSError):  # it may be missing while it is being replaced
-                mtimes.append(os.stat(path).st_mtime_ns)
-        return mtimes
+                status = os.stat(path)
+                versions.append((status.st_mtime_ns, status.st_mode))
+        return versions
 
     def _create_context(self, protocol: int) -> ssl.SSLContext:
         config = self._config

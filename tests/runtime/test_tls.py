@@ -9,6 +9,8 @@ import pytest
 import requests
 
 from counter.runtime.check import run_check
+from counter.runtime.config import Config
+from counter.runtime.credentials import Certificates
 from tests.helpers import connect, wait_until
 
 EC = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
@@ -111,6 +113,15 @@ def test_new_certificates_are_used_without_a_restart(start_node, options, folder
     assert read_certificate() == ("commonName", "node")
     shutil.copy(folder / "new.key", options["tls_key"])
     wait_until(lambda: read_certificate() == ("commonName", "new"))
+
+
+def test_fixing_the_permissions_of_a_renewed_key_triggers_a_reload(options):
+    certificates = Certificates(Config(**options))
+    os.chmod(options["tls_key"], 0o644)
+    with pytest.raises(ValueError, match="chmod"):
+        certificates.read()
+    os.chmod(options["tls_key"], 0o600)
+    assert certificates.have_changed()
 
 
 def test_check_does_not_verify_the_certificate(start_node, options, capsys):
