@@ -168,6 +168,13 @@ def test_all_alerts_are_documented():
     assert documented == alerts
 
 
+def test_every_guarantee_cites_an_existing_test():
+    source = "".join(path.read_text() for path in ROOT.glob("tests/**/test_*.py"))
+    cited = set(re.findall(r"`(test_\w+)`", read("docs/guarantees.md")))
+    assert cited
+    assert cited <= set(re.findall(r"def (test_\w+)", source))
+
+
 def find_anchors(path):
     """Return the anchors of all headings, as GitHub creates them."""
     headings = re.findall(r"^#+ (.*)$", path.read_text(), re.MULTILINE)
