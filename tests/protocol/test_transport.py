@@ -58,7 +58,8 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
         request.wfile.write(f"{head}\r\n\r\n".encode() + response.content)
 
     def record_pause(channel, seconds, pause=Channel.pause):
-        delays.append(seconds)
+        if 1 <= len(pushes) <= 4:  # other requests are retried once the proxy has stopped
+            delays.append(seconds)
         pause(channel, seconds)
 
     monkeypatch.setattr(Channel, "pause", record_pause)
