@@ -167,3 +167,11 @@ def test_disconnected_watcher_frees_its_slot(start_node):
         assert watcher.read_event()
         watcher.response.close()
     wait_until(lambda: node.get("/count").ok)
+
+
+def test_fresh_read_names_the_peers_that_did_not_respond(cluster, monkeypatch):
+    node, peer, _ = cluster
+    monkeypatch.setattr(node.node.replicator, "_pull", lambda peer, state: None)
+    problem = node.get("/count?fresh=true&timeout=0").json()
+    assert problem["type"] == "/problems/peers-late"
+    assert peer.address in problem["detail"]

@@ -203,3 +203,9 @@ def test_window_and_tombstone_limits_have_their_own_errors(start_node):
     assert get_problem(node.post("/increment/b@1h")) == (507, "windows-full")
     assert node.post("/reset/a").status_code == 200
     assert get_problem(node.post("/reset/b")) == (507, "tombstones-full")
+
+
+def test_a_write_that_a_restored_node_discards_is_reported_as_failed(node, monkeypatch):
+    monkeypatch.setattr(node.node.replicator, "wait_for_acks", lambda *_: 0)
+    response = node.post("/increment?acks=2")
+    assert (response.status_code, response.json()["type"]) == (503, "/problems/node-restored")

@@ -1,5 +1,7 @@
 """Routing, methods and error responses."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from tests.helpers import connect, get_problem, write_private
@@ -124,3 +126,11 @@ def test_request_meant_for_another_node_is_not_counted(node):
     own_id = node.get("/peers").json()["self"]["id"]
     assert node.post("/increment", headers={"Counter-Node": "other"}).status_code == 503
     assert node.post("/increment", headers={"Counter-Node": own_id}).json()["count"] == 1
+
+
+def test_a_bug_in_a_handler_is_logged_and_returns_500(node, monkeypatch):
+    monkeypatch.setattr("counter.api.routes.log", log := Mock())
+    monkeypatch.setattr(node.node.store, "value", Mock(side_effect=KeyError))
+    assert node.get("/count").status_code == 500
+    log.exception.assert_called_once()
+    assert node.post("/increment").ok

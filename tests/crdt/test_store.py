@@ -315,3 +315,13 @@ def test_abandoning_a_replica_wakes_the_subscribers_of_its_counters():
     store.subscribe(lambda: woken.append("visits"), "visits")
     store.abandon_replica()
     assert woken == ["visits"]
+
+
+def test_abandoning_a_replica_keeps_other_replicas_and_their_cancellations():
+    store = CounterStore()
+    for peer in (CounterStore(), CounterStore()):
+        peer.increment("orders", 10, NOW, "key")
+        send_changes(peer, store)
+    store.increment("orders", 1, NOW)
+    store.abandon_replica()
+    assert store.values() == {"orders": 10}

@@ -275,3 +275,19 @@ def test_damaged_metadata_is_not_mistaken_for_an_old_node_id(tmp_path):
         db.executescript("UPDATE cluster SET node = 'X{},0]'")
     with pytest.raises(DataFileError, match="damaged"):
         open_writer(tmp_path / "data")
+
+
+@pytest.mark.parametrize(
+    ("statement", "message"),
+    [
+        ("PRAGMA user_version = 99", "has format 99"),
+        ("PRAGMA application_id = 1", "not a counter server data file"),
+        ("DELETE FROM history WHERE id = 1", "damaged"),
+    ],
+)
+def test_an_unusable_database_is_rejected_with_the_reason(tmp_path, statement, message):
+    save(tmp_path / "data", make_store())
+    with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
+        db.executescript(statement)
+    with pytest.raises(DataFileError, match=message):
+        load(tmp_path / "data")
