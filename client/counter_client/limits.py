@@ -16,7 +16,8 @@ import math
 import re
 import time
 from collections.abc import Iterator
-from typing import Any
+from datetime import datetime
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 import limits.aio.storage
@@ -24,10 +25,13 @@ import limits.storage
 from limits.limits import GRANULARITIES
 
 from .client import Counters
+from .names import MAX_NAME_BYTES
 from .results import CounterError, MayHaveCounted, OutOfBounds, Unreachable
 
-MAX_KEY_LENGTH = 200  # leaves room for the prefix in a 256-byte name
-SLOW_FAILURE_S = 0.25
+MAX_KEY_LENGTH = 200  # longer keys are hashed
+HASH_LENGTH = 64  # SHA-256 in hex
+MAX_PREFIX_BYTES = MAX_NAME_BYTES - len(":") - HASH_LENGTH
+SLOW_FAILURE_S = 0.25  # a call that takes longer to fail opens the circuit breaker
 CIRCUIT_OPEN_S = 2.0
 
 # A web request is waiting for each call, so fail quickly.
@@ -40,17 +44,30 @@ CLIENT_DEFAULTS: dict[str, Any] = {
 }
 
 
+class SlidingWindow(NamedTuple):
+    """The hits in the two fixed windows that a sliding window overlaps."""
+
+    previous: int
+    current: int
+    current_start: datetime
+    remaining_s: float  # until the current window ends
+
+
 class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounterSupport):
     """Storage for the fixed-window and sliding-window-counter strategies.
 
-    Hits carry no idempotency key. One that counts twice after a lost response merely makes
-    the limit stricter, and in return rate limiting never depends on room in the key table.
+    Hits carry no idempotency key, so rate limiting keeps working when the cluster's key table
+    is full. A hit that is retried after a lost response may count twice, which only makes the
+    limit stricter.
 
     Args:
         uri: `counter://[:TOKEN@]HOST:PORT[,HOST:PORT...]`, or `counter+https://...` for TLS.
         wrap_exceptions: Raise `limits.errors.StorageError` instead of `CounterError`.
         key_prefix: Separates applications that share a cluster.
         **options: Passed to `Counters`.
+
+    Raises:
+        ValueError: The URI is malformed, or `key_prefix` is longer than 191 bytes.
     """
 
     STORAGE_SCHEME = ["counter", "counter+https"]  # noqa: RUF012
@@ -63,11 +80,14 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
         **options: Any,
     ) -> None:
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
+        if len(key_prefix.encode()) > MAX_PREFIX_BYTES:
+            raise ValueError(f"key_prefix must be at most {MAX_PREFIX_BYTES} bytes long")
         scheme, _, addresses = uri.partition("://")
         scheme = "https" if scheme.endswith("https") else "http"
         servers = [f"{scheme}://{address}" for address in addresses.split(",") if address]
         self.counters = Counters(servers or None, **(CLIENT_DEFAULTS | options))
         self._prefix = f"{key_prefix}:"
+        self._max_key_length = min(MAX_KEY_LENGTH, MAX_NAME_BYTES - len(self._prefix.encode()))
         self._circuit_open_until = 0.0
 
     @property
@@ -90,30 +110,38 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
         """Return the Unix time at which the limit resets, which is now if it has no hits."""
         with self._circuit_breaker():
             [(start, count)] = self.counters.windows(self._name(key), last=1)
-        return start.timestamp() + period_of(key) if count else time.time()
+        if count == 0:
+            return time.time()
+        return start.timestamp() + period_of(key)
 
     def acquire_sliding_window_entry(
         self, key: str, limit: int, expiry: int, amount: int = 1
     ) -> bool:
-        """Add hits unless the weighted count would exceed `limit`. Return whether it did."""
-        previous, previous_ttl, current, _ = self.get_sliding_window(key, expiry)
-        allowance = limit - math.floor(previous * previous_ttl / expiry)
-        if current + amount > allowance:
+        """Add hits and return True, or return False if they would exceed `limit`."""
+        window = self._read_sliding_window(key, expiry)
+        allowance = limit - math.floor(window.previous * window.remaining_s / expiry)
+        if window.current + amount > allowance:
             return False
+        # Other workers may be racing us, so the node repeats the check atomically. `at` pins
+        # the window that the allowance was computed for, in case it has just ended.
         with self._circuit_breaker():
-            try:  # the node repeats the check atomically, as other workers may be racing us
-                self.counters.increment(self._name(key), amount, max=allowance, key="")
+            try:
+                self.counters.increment(
+                    self._name(key), amount, max=allowance, at=window.current_start, key=""
+                )
             except OutOfBounds:
                 return False
         return True
 
     def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
-        """Return the count and TTL in seconds of the previous window, then of the current."""
-        with self._circuit_breaker():
-            (_, previous), (start, current) = self.counters.windows(self._name(key), last=2)
-            elapsed = self.counters.now() - start.timestamp()
-        ttl = min(max(expiry - elapsed, 0), expiry)
-        return previous, ttl if previous else 0, current, ttl + expiry if current else 0
+        """Return (previous count, previous TTL, current count, current TTL).
+
+        TTLs are in seconds, and 0 for a window without hits.
+        """
+        window = self._read_sliding_window(key, expiry)
+        previous_ttl = window.remaining_s if window.previous else 0
+        current_ttl = window.remaining_s + expiry if window.current else 0
+        return window.previous, previous_ttl, window.current, current_ttl
 
     def check(self) -> bool:
         """Return whether any node responds."""
@@ -138,7 +166,15 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
         """Forget all hits of one limit."""
         self.clear(key)
 
+    def _read_sliding_window(self, key: str, expiry: int) -> SlidingWindow:
+        with self._circuit_breaker():
+            (_, previous), (start, current) = self.counters.windows(self._name(key), last=2)
+            elapsed = self.counters.now() - start.timestamp()
+        remaining_s = min(max(expiry - elapsed, 0), expiry)
+        return SlidingWindow(previous, current, start, remaining_s)
+
     def _clear(self, name: str) -> bool:
+        """Zero every window of a counter, and return whether any of them had hits."""
         with self._circuit_breaker():
             windows = [(start, count) for start, count in self.counters.windows(name) if count]
             for start, count in windows:
@@ -148,7 +184,7 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
 
     def _name(self, key: str) -> str:
         name = quote(key, safe="", errors="surrogatepass").replace("%2F", ":")
-        if len(name) > MAX_KEY_LENGTH:
+        if len(name) > self._max_key_length:
             name = hashlib.sha256(name.encode()).hexdigest()
         return f"{self._prefix}{name}@{period_of(key)}s:1"
 

@@ -65,6 +65,32 @@ def test_sliding_window_weights_and_clears_the_previous_window():
     assert limiter.hit(limit, cost=8)
 
 
+def test_window_rollover_during_a_hit_does_not_exceed_the_limit(monkeypatch):
+    now = 6059  # the last second of a minute
+    storage = CounterStorage("counter://")
+    storage.counters = FakeCounters(lambda: now)
+    increment = storage.counters.increment
+
+    def lose_race(name, *args, **kwargs):
+        nonlocal now
+        increment(name)  # another worker takes the only slot
+        now += 1
+        return increment(name, *args, **kwargs)
+
+    monkeypatch.setattr(storage.counters, "increment", lose_race)
+    assert not STRATEGIES["sliding-window-counter"](storage).hit(parse("1/minute"))
+
+
+def test_long_prefix_and_key_fit_in_a_name(shared_node):
+    storage = open_storage(shared_node, key_prefix="ü" * 90)
+    assert STRATEGIES["fixed-window"](storage).hit(FIVE_A_YEAR, "x" * 100)
+
+
+def test_prefix_that_leaves_no_room_for_keys_is_rejected():
+    with pytest.raises(ValueError, match="key_prefix"):
+        CounterStorage("counter://", key_prefix="x" * 192)
+
+
 def test_refused_connection_is_not_retried():
     with pytest.raises(Unreachable) as caught:
         open_storage(DEAD_NODE).get(FIVE_A_YEAR.key_for())
