@@ -1,7 +1,7 @@
 """urllib3 connections whose timeout is a deadline.
 
 A socket timeout applies to each system call separately and not at all to DNS, so a stalled
-resolver or a response that trickles in could hold a call indefinitely.
+resolver or a response that trickles in could block a call indefinitely.
 """
 
 # getaddrinfo() imports this lazily. A fork during that import would deadlock the child.
@@ -20,6 +20,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 
 EVENT_STREAM = "text/event-stream"
 STREAM_TIMEOUT_S = 20.0  # an idle stream carries a comment every 15 s
+MIN_TIMEOUT_S = 0.001  # a timeout of 0 would make the socket non-blocking
 
 
 class ConnectError(Exception):
@@ -52,6 +53,18 @@ def resolve(host: str, port: int, timeout: float) -> Sequence[tuple[Any, ...]]:
         return result.result(timeout)
     except futures.TimeoutError:
         raise TimeoutError(f"timed out resolving {host}") from None
+
+
+def open_socket(family: int, address: tuple[Any, ...], timeout: float) -> socket.socket:
+    """Connect to a resolved address. socket.create_connection() would drop an IPv6 scope id."""
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.settimeout(timeout)
+        sock.connect(address)
+    except OSError:
+        sock.close()
+        raise
+    return sock
 
 
 class DeadlineReader(io.RawIOBase):
@@ -108,15 +121,16 @@ class Connection(HTTPConnection):
         assert isinstance(self.timeout, int | float)
         deadline = time.monotonic() + self.timeout
         failure = OSError(f"{self.host} has no address")
-        for *_, address in resolve(self._dns_host, self.port, self.timeout):
+        for family, *_, address in resolve(self._dns_host, self.port, self.timeout):
             timeout = min(self._connect_timeout, time_left(deadline))
             try:
-                sock = socket.create_connection(address[:2], timeout)
+                sock = open_socket(family, address, timeout)
             except OSError as error:
                 failure = error
                 continue
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            sock.settimeout(max(deadline - time.monotonic(), 0.001))  # for the TLS handshake
+            # The TLS handshake gets the remaining time.
+            sock.settimeout(max(deadline - time.monotonic(), MIN_TIMEOUT_S))
             return sock
         raise failure
 

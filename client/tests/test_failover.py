@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from counter_client import (
@@ -212,6 +213,22 @@ def test_deadline_covers_dns(connect, monkeypatch):
     with pytest.raises(Unreachable, match="timed out resolving box1"):
         connect("http://box1", deadline=0.5).increment()
     released.set()
+
+
+def test_link_local_address_keeps_its_scope_id(connect, monkeypatch, one_round):
+    resolve = socket.getaddrinfo
+    hosts = {"box1": "fe80::1%1"}
+    dial = Mock(side_effect=ConnectionRefusedError)
+    monkeypatch.setattr(socket.socket, "connect", dial)
+    monkeypatch.setattr(
+        socket,
+        "getaddrinfo",
+        lambda host, *args, **kwargs: resolve(hosts.get(host, host), *args, **kwargs),
+    )
+    with pytest.raises(Unreachable):
+        connect("http://box1").count()
+    [(_host, _port, _flow, scope_id)] = dial.call_args.args
+    assert scope_id == 1
 
 
 def test_deadline_covers_discovery(script, connect):
