@@ -70,6 +70,7 @@ FAILURES = [
     (2, None, ["incr", "--durabel"], "No such option"),
     (2, None, ["incr", "x", "--token-file", "/none"], "No such file"),
     (2, None, ["get", "x", "--servers", "ftp://x"], "invalid server URL"),
+    (2, response(400), ["watch", "x", "--", "true"], "requires --until"),
     (2, None, ["get", ""], "the counter name is empty"),
     (2, None, ["history", "x/y"], "history needs a windowed counter, such as NAME@1d"),
     (
@@ -265,6 +266,17 @@ def test_closed_pipe_is_not_an_error(run):
     script = f"set -o pipefail; {shlex.join(COMMAND)} get x | true"
     done = subprocess.run(["bash", "-c", script], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="requires /dev/full")
+@pytest.mark.parametrize(
+    "arguments, status", [("incr full", 0), ("reset full", 0), ("import", 0), ("get full", 2)]
+)
+def test_unwritable_output_fails_only_reads(run, arguments, status):
+    script = f"echo full,1 | {shlex.join(COMMAND)} {arguments} > /dev/full"
+    done = subprocess.run(["bash", "-c", script], capture_output=True, text=True)
+    assert done.returncode == status
+    assert done.stderr.count("No space left") == 1
 
 
 def test_text_is_utf8_in_an_ascii_locale(run):

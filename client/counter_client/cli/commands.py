@@ -2,7 +2,6 @@
 
 import io
 import json
-import os
 import re
 import subprocess
 import sys
@@ -18,7 +17,15 @@ from click.shell_completion import (
 
 from .. import __version__
 from ..results import CounterError, MayHaveCounted, NotSafeYet, Unreachable
-from .options import NAME, ExitStatus, Invocation, global_options
+from .options import (
+    NAME,
+    ExitStatus,
+    Invocation,
+    discard_unwritable_output,
+    global_options,
+    report,
+    tolerate_output_errors,
+)
 from .status import status
 from .transfer import export_counts, import_counts
 
@@ -57,7 +64,7 @@ class Commands(click.Group):
         try:
             return super().invoke(ctx)
         except BrokenPipeError:  # as in `counter ls | head`, where click would exit with 1
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            discard_unwritable_output()
             return ExitStatus.OK
 
 
@@ -77,7 +84,7 @@ counter.add_command(import_counts)
 counter.add_command(export_counts)
 
 
-@counter.command(context_settings={"ignore_unknown_options": True})  # allows AMOUNT < 0
+@counter.command(context_settings={"ignore_unknown_options": True})
 @click.argument("name", type=NAME)
 @click.argument("amount", default=1)
 @click.option("--key", help="Idempotency key: runs with the same key count once.")
@@ -88,12 +95,15 @@ def incr(
     invocation: Invocation, name: str, amount: int, key: str | None, acks: int, durable: bool
 ) -> None:
     """Add AMOUNT (default: 1) to a counter and print its value."""
+    # Unknown options are let through so that AMOUNT can be negative. Without this check, a
+    # mistyped option would become the counter's name.
     if re.match(r"-\D", name) and "--" not in invocation.arguments:
         raise click.NoSuchOption(name)
     key = key or invocation.generate_key()
     counters = invocation.connect(writing=True)
     count = counters.increment(name, amount, key=key, acks=acks, durable=durable)
-    invocation.print_count(name, count)
+    with tolerate_output_errors():
+        invocation.print_count(name, count)
 
 
 @counter.command()
@@ -104,7 +114,9 @@ def incr(
 def reset(invocation: Invocation, name: str, to: int, key: str | None) -> None:
     """Set a counter to 0 or another value."""
     key = key or invocation.generate_key()
-    invocation.print_count(name, invocation.connect(writing=True).reset(name, to, key=key))
+    count = invocation.connect(writing=True).reset(name, to, key=key)
+    with tolerate_output_errors():
+        invocation.print_count(name, count)
 
 
 class GetCommand(click.Command):
@@ -177,6 +189,8 @@ def watch(invocation: Invocation, name: str, command: tuple[str, ...], until: in
     """Print a counter's value whenever it changes."""
     if command and "--" not in invocation.arguments:
         raise click.UsageError("watch takes one name; put -- before a command to run")
+    if command and until is None:
+        raise click.UsageError("running a command requires --until N")
     for count in invocation.connect().watch(name):
         invocation.print_count(name, count)
         if until is not None and count >= until:
@@ -189,10 +203,22 @@ class NameAwareBashComplete(BashComplete):
     """Completes names that contain colons, which Bash treats as word separators."""
 
     def get_completions(self, args: list[str], incomplete: str) -> list[CompletionItem]:
-        *args, word = re.sub("\n?:\n?", ":", "\n".join([*args, incomplete])).split("\n")
-        typed = word.rfind(":") + 1
+        *args, word = rejoin_at_colons([*args, incomplete])
         items = super().get_completions(args, word)
-        return [CompletionItem(item.value[typed:], item.type) for item in items]
+        # Bash replaces only the text after the last colon.
+        start = word.rfind(":") + 1
+        return [CompletionItem(item.value[start:], item.type) for item in items]
+
+
+def rejoin_at_colons(pieces: list[str]) -> list[str]:
+    """Undo Bash's word splitting: ["get", "a", ":", "b"] becomes ["get", "a:b"]."""
+    words: list[str] = []
+    for piece in pieces:
+        if words and (piece.startswith(":") or words[-1].endswith(":")):
+            words[-1] += piece
+        else:
+            words.append(piece)
+    return words
 
 
 @counter.command()
@@ -202,7 +228,13 @@ def completion(shell: str) -> int:
 
     For example, add this to ~/.bashrc: source <(counter completion bash)
     """
-    return shell_complete(counter, {}, "counter", "_COUNTER_COMPLETE", f"{shell}_source")
+    return shell_complete(
+        counter,
+        ctx_args={},
+        prog_name="counter",
+        complete_var="_COUNTER_COMPLETE",
+        instruction=f"{shell}_source",
+    )
 
 
 def run(arguments: list[str] | None = None) -> int:
@@ -213,7 +245,7 @@ def run(arguments: list[str] | None = None) -> int:
     invocation = Invocation(list(sys.argv[1:] if arguments is None else arguments))
     try:
         result = counter.main(
-            invocation.arguments, "counter", standalone_mode=False, obj=invocation
+            invocation.arguments, prog_name="counter", standalone_mode=False, obj=invocation
         )
         return int(result or ExitStatus.OK)
     except CounterError as error:
@@ -227,14 +259,10 @@ def run(arguments: list[str] | None = None) -> int:
         error.show()
         return ExitStatus.USAGE
     except (OSError, ValueError) as error:
+        discard_unwritable_output()
         report(error)
         return ExitStatus.USAGE
     except click.Abort:
         if invocation.is_writing:
             report(f"possibly counted; to retry safely, run: {invocation.retry_command()}")
         return ExitStatus.INTERRUPTED
-
-
-def report(message: object) -> None:
-    """Print an error message."""
-    click.echo(f"counter: {message}", err=True)

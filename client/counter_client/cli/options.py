@@ -1,5 +1,6 @@
 """The options, output formats and exit statuses that all commands share."""
 
+import contextlib
 import enum
 import itertools
 import json
@@ -8,7 +9,8 @@ import math
 import os
 import re
 import shlex
-from collections.abc import Iterable
+import sys
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -21,6 +23,9 @@ from ..results import Count, CounterError
 from ..sessions import new_key
 
 MAX_COMPLETIONS = 1000
+COMPLETION_TIMEOUT_S = 1.0
+DEFAULT_TIMEOUT_S = 10.0
+READ_CONNECT_SHARE = 0.2  # of the timeout; only writes wait out an outage
 
 
 class ExitStatus(enum.IntEnum):
@@ -53,15 +58,20 @@ class Invocation:
     def connect(self, writing: bool = False) -> Counters:
         """Return a client that is closed when the command ends."""
         logging.basicConfig(format="counter: %(message)s")
-        log.setLevel("DEBUG" if self.debug else "ERROR" if self.quiet else "NOTSET")
+        if self.debug:
+            log.setLevel(logging.DEBUG)
+        elif self.quiet:
+            log.setLevel(logging.ERROR)
+        else:
+            log.setLevel(logging.NOTSET)
         self.is_writing = writing
-        timeout = self.timeout or float(os.environ.get("COUNTER_TIMEOUT") or 10)
+        timeout = self.timeout or float(os.environ.get("COUNTER_TIMEOUT") or DEFAULT_TIMEOUT_S)
         counters = Counters(
             self.servers,
             token=read_token(self.token_file) if self.token_file else None,
             ca_file=self.ca,
             deadline=timeout,
-            connect_deadline=math.inf if writing else timeout / 5,
+            connect_deadline=math.inf if writing else timeout * READ_CONNECT_SHARE,
             discover=False,
         )
         return click.get_current_context().with_resource(counters)
@@ -92,6 +102,31 @@ class Invocation:
             return
         for name, count in counts:
             click.echo(f"{name}\t{count}")
+
+
+def report(message: object) -> None:
+    """Print an error message."""
+    click.echo(f"counter: {message}", err=True)
+
+
+def discard_unwritable_output() -> None:
+    """Drop output that cannot be flushed, or Python would retry at exit and return 120."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        with open(os.devnull, "wb") as devnull:
+            os.dup2(devnull.fileno(), sys.stdout.fileno())
+
+
+@contextlib.contextmanager
+def tolerate_output_errors() -> Iterator[None]:
+    """Only warn if a write's result cannot be printed. Failing would invite a second write."""
+    try:
+        yield
+    except OSError as error:
+        discard_unwritable_output()
+        if not isinstance(error, BrokenPipeError):
+            report(f"the command succeeded, but its result could not be printed: {error}")
 
 
 def global_options() -> list[click.Option]:
@@ -129,7 +164,8 @@ class CounterName(click.types.StringParamType):
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
         invocation = ctx.ensure_object(Invocation)
-        invocation.timeout, invocation.quiet = 1.0, True
+        invocation.timeout = COMPLETION_TIMEOUT_S
+        invocation.quiet = True
         try:
             with ctx:
                 counts = itertools.islice(invocation.connect().counts(incomplete), MAX_COMPLETIONS)

@@ -72,7 +72,7 @@ def summarize(url: str, view: Mapping[str, Any], is_ready: bool) -> str:
     lags = [peer["unconfirmed"] for peer in view["peers"]]  # None for a dead peer
     replication = f"{lags.count(0)} of {len(lags)} peers in sync"
     if any(lags):
-        replication += f", up to {max(filter(None, lags))} increments behind"
+        replication += f", up to {max(lag for lag in lags if lag)} increments behind"
     storage = f"file {data['lag_s']:.0f} s behind" if data else "no data file"
     state = "ready" if is_ready else "not ready"
     return "\t".join([url, state, view["self"]["version"], replication, storage])

@@ -12,7 +12,7 @@ import click
 from ..client import Counters
 from ..names import escape_name, split_batch
 from ..results import Refused
-from .options import NAME, ExitStatus, Invocation
+from .options import NAME, ExitStatus, Invocation, tolerate_output_errors
 
 HEADER = ["name", "count"]
 MAX_AMOUNT = 2**53 - 1
@@ -60,9 +60,11 @@ def import_counts(invocation: Invocation, file: TextIO, dry_run: bool, source: s
         with click.progressbar(remaining, file=sys.stderr, hidden=hidden) as indexes:
             for index in indexes:
                 counters.increment_many(batches[index], key=f"{marker}.{index}")
-    click.echo(f"{len(amounts):,} counters in the file, total {sum(amounts.values()):,}")
-    click.echo(f"{done} of {len(batches)} batches were already imported")
-    click.echo(f"cluster total: {before:,} before, {sum_counts(counters, amounts):,} now")
+    after = sum_counts(counters, amounts)
+    with tolerate_output_errors():
+        click.echo(f"{len(amounts):,} counters in the file, total {sum(amounts.values()):,}")
+        click.echo(f"{done} of {len(batches)} batches were already imported")
+        click.echo(f"cluster total: {before:,} before, {after:,} now")
     return ExitStatus.OK
 
 
