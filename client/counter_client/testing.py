@@ -20,6 +20,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote
 
@@ -31,11 +32,15 @@ from .router import ClusterClock, Router, to_error
 from .sessions import new_key
 
 FAKE_URL = "http://fake"
+FAKE_REPLICA = "00000000-0000-8000"
 WATCH_INTERVAL_S = 0.01
+STARTUP_TIMEOUT_S = 60.0
 
 
 class FakeCounters(Counters):
     """An in-memory `Counters`. It does not validate names or expire windows.
+
+    There are no nodes, so `peers` and `inspect` raise NotImplementedError.
 
     Args:
         now: Returns the Unix time, which selects the current window.
@@ -47,7 +52,7 @@ class FakeCounters(Counters):
     def __init__(self, now: Callable[[], float] = time.time) -> None:
         super().__init__(FAKE_URL, token="")
         self.error: CounterError | None = None
-        self._router = _FakeRouter(now, lambda: self.error)
+        self._router = _FakeRouter(now, self._raise_if_failing)
 
     def watch(self, name: str = "default") -> Iterator[Count]:
         closed = self._streams.get().closed
@@ -58,34 +63,39 @@ class FakeCounters(Counters):
                 yield count
             previous = count
 
+    def _raise_if_failing(self) -> None:
+        if self.error is not None:
+            raise self.error
+
 
 class _FakeClock(ClusterClock):
     """Follows a test's clock, however it jumps."""
 
-    def __init__(self, now: Callable[[], float]) -> None:
+    def __init__(self, now: Callable[[], float], raise_if_failing: Callable[[], None]) -> None:
         self.offset = 0.0
         self.monotonic = now
+        self._raise_if_failing = raise_if_failing
 
     def sync(self, deadline: float, force: bool = False) -> None:
-        pass
+        self._raise_if_failing()
 
 
 class _FakeRouter(Router):
     """Serves requests from a dictionary instead of sending them."""
 
-    def __init__(self, now: Callable[[], float], error: Callable[[], CounterError | None]) -> None:
-        super().__init__([FAKE_URL], ConnectionOptions("", None, None, 0), 0, 0, discover=False)
-        self.clock = _FakeClock(now)
+    def __init__(self, now: Callable[[], float], raise_if_failing: Callable[[], None]) -> None:
+        options = ConnectionOptions(token="", ca_file=None, cert=None, connect_timeout=0)
+        super().__init__([FAKE_URL], options, timeout=0, connect_deadline=0, discover=False)
+        self.clock = _FakeClock(now, raise_if_failing)
         self._now = now
-        self._error = error
+        self._raise_if_failing = raise_if_failing
         [self._node] = self.nodes()
         self._lock = threading.Lock()  # guards the dictionaries below
         self._values: dict[tuple[str, int], int] = {}  # by name and window start
         self._records: dict[str, tuple[object, str]] = {}  # (request, increment id) by key
 
     def call(self, request: Request, deadline: float) -> Response:
-        if error := self._error():
-            raise error
+        self._raise_if_failing()
         action, _, name = unquote(request.path[1:]).partition("/")
         query = {key: value for key, value in request.query.items() if value is not None}
         with self._lock:
@@ -102,6 +112,10 @@ class _FakeRouter(Router):
                     return self._write(request, query, {name: query["to"] - self._value(name)})
         raise NotImplementedError(f"FakeCounters does not support {request.path}")
 
+    def probe(self, url: str, request: Request) -> Response:
+        self._raise_if_failing()
+        raise NotImplementedError("FakeCounters has no nodes to inspect")
+
     def _write(self, request: Request, query: dict[str, Any], amounts: dict[str, int]) -> Response:
         at = float(query.get("at", self._now()))
         content = (request.path, query.get("amount"), query.get("to"), request.body)
@@ -111,17 +125,18 @@ class _FakeRouter(Router):
             for name, amount in amounts.items():
                 value = self._value(name, at)
                 if not query.get("min", -math.inf) <= value + amount <= query.get("max", math.inf):
-                    retry_after = max(0, math.ceil(_start(name, at, 1) - self._now()))
-                    raise self._reject(request, 409, "out-of-bounds", retry_after, count=value)
+                    window_end = _window_start(name, at, shift=1)
+                    retry_after = max(0, math.ceil(window_end - self._now()))
+                    raise self._reject(
+                        request, HTTPStatus.CONFLICT, "out-of-bounds", retry_after, count=value
+                    )
                 if amount:
-                    self._values[name, _start(name, at)] = value + amount
-            self._records[key] = (
-                content,
-                f"00000000-0000-8000-8000-{len(self._records) + 1:012x}",
-            )
+                    self._values[name, _window_start(name, at)] = value + amount
+            sequence = len(self._records) + 1
+            self._records[key] = (content, f"{FAKE_REPLICA}-8000-{sequence:012x}")
         original, increment_id = self._records[key]
         if original != content:
-            raise self._reject(request, 422, "key-reused")
+            raise self._reject(request, HTTPStatus.UNPROCESSABLE_ENTITY, "key-reused")
         counts = {name: self._value(name, at) for name in amounts}
         fields = {"id": increment_id, "count": next(iter(counts.values())), "counts": counts}
         return Response(self._node, Outcome.OK, json=fields, replayed=replayed)
@@ -131,7 +146,12 @@ class _FakeRouter(Router):
     ) -> CounterError:
         fields["type"] = f"/problems/{problem}"
         response = Response(
-            self._node, Outcome.REJECTED, problem, status, json=fields, retry_after=retry_after
+            self._node,
+            Outcome.REJECTED,
+            detail=problem,
+            status=int(status),
+            json=fields,
+            retry_after=retry_after,
         )
         return to_error(request, [response])
 
@@ -143,7 +163,7 @@ class _FakeRouter(Router):
         return Response(self._node, Outcome.OK, json={"counts": counts, "next": None})
 
     def _read(self, name: str, last: int) -> Response:
-        starts = [_start(name, self._now(), shift) for shift in range(1 - last, 1)]
+        starts = [_window_start(name, self._now(), shift) for shift in range(1 - last, 1)]
         windows = [
             (time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(start)), self._value(name, start))
             for start in starts
@@ -152,10 +172,12 @@ class _FakeRouter(Router):
         return Response(self._node, Outcome.OK, json=fields)
 
     def _value(self, name: str, at: float | None = None) -> int:
-        return self._values.get((name, _start(name, self._now() if at is None else at)), 0)
+        at = self._now() if at is None else at
+        return self._values.get((name, _window_start(name, at)), 0)
 
 
-def _start(name: str, at: float, shift: int = 0) -> int:
+def _window_start(name: str, at: float, shift: int = 0) -> int:
+    """Return the start of the window `shift` windows after `at`, or 0 for a plain counter."""
     spec = window_spec(name)
     return spec.start(at, shift) if spec else 0
 
@@ -168,7 +190,8 @@ def run_node(*arguments: str) -> Iterator[str]:
         *arguments: Extra command-line arguments for counter-server.
 
     Raises:
-        RuntimeError: The node exited during startup. The message contains its log.
+        RuntimeError: The node exited, or was not listening within a minute. The message
+            contains its log.
     """
     command = [sys.executable, "-m", "counter_server", "--port", "0", *arguments]
     with subprocess.Popen(command, stderr=subprocess.PIPE, encoding="utf-8") as process:
@@ -176,18 +199,32 @@ def run_node(*arguments: str) -> Iterator[str]:
         # The node would block on a full pipe if nobody read its log.
         reader = threading.Thread(target=process.stderr.read, name="counter-log", daemon=True)
         try:
-            output = ""
-            while not (listening := re.search(r"listening: addr=(\S+)", output)):
-                line = process.stderr.readline()
-                if not line:
-                    raise RuntimeError(f"the node failed to start: {output}")
-                output += line
+            address = _wait_for_address(process)
             reader.start()
-            yield f"http://{listening[1]}"
+            yield f"http://{address}"
         finally:
             process.kill()
             if reader.is_alive():
                 reader.join()
+
+
+def _wait_for_address(process: subprocess.Popen[str]) -> str:
+    """Read a starting node's log until it reports the address that it listens on."""
+    assert process.stderr is not None
+    # Reading a pipe cannot time out, but killing the node closes the pipe.
+    watchdog = threading.Timer(STARTUP_TIMEOUT_S, process.kill)
+    watchdog.name = "counter-startup"
+    watchdog.start()
+    output = ""
+    try:
+        for line in process.stderr:
+            if listening := re.search(r"listening: addr=(\S+)", line):
+                return listening[1]
+            output += line
+    finally:
+        watchdog.cancel()
+        watchdog.join()
+    raise RuntimeError(f"the node failed to start within {STARTUP_TIMEOUT_S:g} s: {output}")
 
 
 with contextlib.suppress(ImportError):  # only the fixture needs pytest
