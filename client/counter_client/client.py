@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Literal
 from urllib.parse import quote
 
@@ -52,7 +53,8 @@ class Counters:
         deadline: Seconds allowed for a whole call, including retries.
         connect_deadline: A shorter deadline that applies while no node accepts connections.
             With 0, calls fail immediately during an outage.
-        own_writes: Make reads include this client's earlier writes, at any node.
+        own_writes: Make `count` and `windows` include this client's earlier writes, whichever
+            node responds. `top`, `counts` and `watch` are always eventually consistent.
         discover: Also use the peers of `servers`.
         sticky: Route every request for a counter to the node that checks its bounds.
 
@@ -321,21 +323,32 @@ class Counters:
         after: str = "",
         deadline: float | None = None,
     ) -> Response:
-        awaited = (*self._own_writes.ids, after) if after else self._own_writes.ids
+        """Read a counter once the node has applied the writes that it must include."""
+        awaited = self._own_writes.ids
+        if after:
+            awaited += (after,)
+        if fresh:  # covers all earlier writes, so there is no need to list them
+            query["fresh"] = str(fresh).lower()
+        elif awaited:
+            query["after"] = ",".join(awaited)
         if fresh or awaited:
-            query |= {"fresh": str(fresh).lower()} if fresh else {"after": ",".join(awaited)}
             query["timeout"] = self._server_wait(deadline)
         request = Request("GET", _path("count", name), query, affinity=self._affinity(name))
         try:
             return self._router.call(request, self._deadline(deadline))
-        except Unreachable:
-            # An awaited write may have died with its node, which must not fail all reads.
-            self._own_writes.discard(awaited)
+        except Unreachable as error:
+            if "after" in query and HTTPStatus.GATEWAY_TIMEOUT in error.statuses:
+                # A node timed out waiting for these writes. If one was lost in a crash,
+                # continuing to wait for it would make every later read fail too.
+                self._own_writes.discard(awaited)
             raise
 
     def _affinity(self, name: str, bounded: bool = False) -> str:
+        """Return the string that selects a counter's node, or "" if any node will do."""
+        if not bounded and not self._sticky:
+            return ""
         # The suffix is left out because "@60m" and "@1h" are the same counter.
-        return name.partition("@")[0] if bounded or self._sticky else ""
+        return name.partition("@")[0]
 
     def _deadline(self, seconds: float | None = None) -> float:
         return time.monotonic() + (self._default_deadline if seconds is None else seconds)

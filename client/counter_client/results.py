@@ -73,7 +73,13 @@ class OutOfBounds(Refused):
 
 
 class Unreachable(NotCounted):
-    """No node accepted the request before the deadline."""
+    """No node accepted the request before the deadline.
+
+    Attributes:
+        statuses: The HTTP status codes received. Empty if no node responded.
+    """
+
+    statuses: frozenset[int] = frozenset()
 
 
 class MayHaveCounted(CounterError):

@@ -252,6 +252,7 @@ def to_error(request: Request, failures: Sequence[Response]) -> CounterError:
         error = _to_refused(response)
     else:
         error = Unreachable(f"no node accepted the request: {summary or 'deadline exceeded'}")
+        error.statuses = frozenset(failure.status for failure in failures if failure.status)
     error.key = request.key
     error.tries = tries
     return error

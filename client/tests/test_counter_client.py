@@ -133,6 +133,28 @@ def test_lost_write_fails_only_one_read(script, connect, one_round):
     assert counters.count("x") == 7
 
 
+@pytest.mark.parametrize(
+    "failure, fresh",
+    [(CUT, False), (response(503), False), (response(504), True)],
+    ids=["connection reset", "unavailable", "slow peer"],
+)
+def test_unrelated_failure_keeps_read_your_writes(script, connect, one_round, failure, fresh):
+    node = script(COUNTED, failure, COUNTED)
+    counters = connect(node)
+    counters.increment("x")
+    with pytest.raises(Unreachable):
+        counters.count("x", fresh=fresh)
+    counters.count("x")
+    assert f"?after={ID}&" in node.requests[-1][0]
+
+
+def test_batches_and_resets_always_carry_a_key(script, connect):
+    node = script(COUNTED)
+    connect(node).increment_many({"x": 1}, key="")
+    connect(node).reset("x", key="")
+    assert all(node.keys)
+
+
 def test_forks_share_no_connections_or_sessions(shared_node, connect):
     counters = connect(shared_node)
     counters.increment("forks")
@@ -235,6 +257,26 @@ def test_count_is_an_int_with_details(shared_node, connect):
     assert pickle.loads(pickle.dumps(count)).id == count.id
 
 
+def test_fake_does_not_inspect_real_nodes(shared_node):
+    with pytest.raises(NotImplementedError):
+        FakeCounters().inspect(shared_node, "/readyz")
+
+
+def test_fake_error_applies_to_the_clock():
+    counters = FakeCounters()
+    counters.error = Unreachable()
+    with pytest.raises(Unreachable):
+        counters.now()
+
+
+def test_run_node_kills_a_node_that_hangs_during_startup(tmp_path, monkeypatch):
+    (tmp_path / "counter_server.py").write_text("import signal; signal.pause()")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("counter_client.testing.STARTUP_TIMEOUT_S", 0.1)
+    with pytest.raises(RuntimeError, match="failed to start"), run_node():
+        pass
+
+
 def test_fake_does_not_need_pytest():
     program = "import sys; sys.modules['pytest'] = None; import counter_testing"
     subprocess.run([sys.executable, "-c", program], check=True, cwd=README.parent)
@@ -279,7 +321,8 @@ def test_escaped_names_are_valid_and_distinct():
 def test_failed_read_keeps_tracking_concurrent_writes(script, connect, one_round):
     later = ID.replace("3f0c", "4f0c")
     node = script(COUNTED, HANG, response(200, {"id": later}))
-    counters = connect(node)
+    lagging = script(response(504))
+    counters = connect(node, lagging)
     counters.increment()
     with ThreadPoolExecutor() as pool:
         read = pool.submit(counters.count)
