@@ -19,7 +19,7 @@ from .router import ClusterClock
 
 EXIT_TIMEOUT_S = 2.0
 RETRY_DELAY_S = 1.0
-PERMANENT_STATUSES = {400, 403, 409, 413, 422, 507}
+PERMANENT_STATUSES = {400, 403, 409, 413, 422, 507}  # resending the same batch cannot help
 TIME_PROBLEMS = {"/problems/time-in-future", "/problems/window-expired"}
 
 Write = Callable[..., object]  # Counters.increment_many
@@ -128,7 +128,7 @@ class Sender:
         self._closing = False
         self._overflowing = False
         self._exit_hook: multiprocessing.util.Finalize[None] | None = None
-        self._exit_deadline = math.inf
+        self._exit_at = math.inf
         self._dropped_reported = 0
         self.dropped = 0
 
@@ -138,7 +138,9 @@ class Sender:
         spec = window_spec(name)
         window = (spec, spec.start(now + self._clock.offset)) if spec else None
         with self._changed:
-            batch = self._open.get(window) or Batch(spec is not None, now, now)
+            batch = self._open.get(window) or Batch(
+                is_windowed=spec is not None, first_added=now, last_added=now
+            )
             if name not in batch.amounts:
                 if self._open_sums >= self._capacity:
                     self._overflow(amount)
@@ -150,7 +152,7 @@ class Sender:
             batch.amounts[name] = batch.amounts.get(name, 0) + amount
             batch.last_added = now
             if not self._running:
-                self._start()
+                self._start_thread()
         if multiprocessing.util.is_exiting():  # too late for the exit hook
             self._close_at_exit()
 
@@ -164,18 +166,21 @@ class Sender:
 
     def flush(self, timeout: float) -> bool:
         """Wait for everything added so far. Return whether all of it was counted."""
-        deadline = time.monotonic() + timeout
+        ends_at = time.monotonic() + timeout
         with self._changed:
             already_reported = self._dropped_reported
-            target = self._round_awaited = self._rounds_started + bool(self._open)
+            target = self._rounds_started
+            if self._open:  # these batches go out in the next round
+                target += 1
+            self._round_awaited = target
             self._changed.notify_all()
             send_inline = not self._running and self._rounds_finished < target
             if send_inline:  # the thread could not be started
                 self._running = self._closing = True
         if send_inline:
-            self._run(deadline)
+            self._run(ends_at)
         with self._changed:
-            remaining = deadline - time.monotonic()
+            remaining = ends_at - time.monotonic()
             if not self._changed.wait_for(lambda: self._rounds_finished >= target, remaining):
                 return False
             self._dropped_reported = self.dropped
@@ -183,20 +188,20 @@ class Sender:
 
     def close(self, timeout: float) -> bool:
         """Flush, and let the thread exit once it has nothing left to send."""
-        deadline = time.monotonic() + timeout
+        ends_at = time.monotonic() + timeout
         with self._changed:
             self._closing = True
         succeeded = self.flush(timeout)
         with self._changed:
-            self._changed.wait_for(lambda: not self._running, deadline - time.monotonic())
+            self._changed.wait_for(lambda: not self._running, ends_at - time.monotonic())
         if pending := self.pending():
             log.warning("buffer closed with unacknowledged increments: amounts=%s", pending)
         return succeeded
 
     def _close_at_exit(self) -> None:
         with self._changed:
-            self._exit_deadline = min(self._exit_deadline, time.monotonic() + EXIT_TIMEOUT_S)
-        self.close(self._exit_deadline - time.monotonic())
+            self._exit_at = min(self._exit_at, time.monotonic() + EXIT_TIMEOUT_S)
+        self.close(self._exit_at - time.monotonic())
 
     def _overflow(self, amount: int) -> None:
         self.dropped += abs(amount)
@@ -204,34 +209,35 @@ class Sender:
             self._overflowing = True
             log.error("buffer is full, dropping new names: capacity=%d", self._capacity)
 
-    def _start(self) -> None:
+    def _start_thread(self) -> None:
         # Unlike atexit, this also runs in multiprocessing children, and forks ignore it.
-        self._exit_hook = self._exit_hook or multiprocessing.util.Finalize(
-            None, self._close_at_exit, exitpriority=0
-        )
+        if self._exit_hook is None:
+            self._exit_hook = multiprocessing.util.Finalize(
+                None, self._close_at_exit, exitpriority=0
+            )
         self._closing = False
         with contextlib.suppress(RuntimeError):  # Python 3.12+ starts no threads at shutdown
             threading.Thread(target=self._run, name="counter-buffer", daemon=True).start()
             self._running = True
 
-    def _run(self, deadline: float = math.inf) -> None:
+    def _run(self, ends_at: float = math.inf) -> None:
         # Under gevent this thread is a greenlet, which survives a fork.
-        while (batch := self._next_batch(deadline)) and os.getpid() == self._pid:
+        while (batch := self._next_batch(ends_at)) and os.getpid() == self._pid:
             try:
-                remainder = self._send(batch, min(deadline, time.monotonic() + self._timeout))
+                remainder = self._send(batch, min(ends_at, time.monotonic() + self._timeout))
             except Exception as error:  # nothing may kill the thread
                 log.warning("retrying batch: names=%d reason=%r", len(batch.amounts), error)
-                time.sleep(max(0, min(RETRY_DELAY_S, deadline - time.monotonic())))
+                time.sleep(max(0, min(RETRY_DELAY_S, ends_at - time.monotonic())))
                 continue
             with self._changed:
-                self._queue[:1] = remainder
+                self._queue = remainder + self._queue[1:]
 
-    def _next_batch(self, deadline: float) -> Batch | None:
+    def _next_batch(self, ends_at: float) -> Batch | None:
         """Wait for a batch to send. Return None once closed and empty, or out of time."""
         with self._changed:
             while not self._queue and self._start_round():
                 pass
-            if self._queue and time.monotonic() < deadline:
+            if self._queue and time.monotonic() < ends_at:
                 return self._queue[0]
             if self._exit_hook and not self._queue:
                 self._exit_hook.cancel()
@@ -257,15 +263,15 @@ class Sender:
         self._rounds_started += 1
         return True
 
-    def _send(self, batch: Batch, deadline: float) -> list[Batch]:
+    def _send(self, batch: Batch, ends_at: float) -> list[Batch]:
         """Send a batch and return the batches that replace it. Raise to have it retried."""
         at = None
         if batch.is_windowed:
-            self._clock.sync(deadline, force=batch.time_was_rejected)
+            self._clock.sync(ends_at, force=batch.time_was_rejected)
             # The midpoint stays inside the window even if the offset has shifted slightly.
             at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
         try:
-            self._write(batch.amounts, at=at, key=batch.key, deadline=deadline - time.monotonic())
+            self._write(batch.amounts, at=at, key=batch.key, deadline=ends_at - time.monotonic())
         except NotSafeYet as error:
             # Retrying until another node starts would hold up every later batch.
             log.warning("batch is under-replicated: names=%d reason=%s", len(batch.amounts), error)
@@ -279,14 +285,14 @@ class Sender:
         return []
 
     def _salvage(self, batch: Batch, error: Refused) -> list[Batch]:
-        """Return what is worth resending of a rejected batch, or drop it."""
+        """Return the batches to send in place of a rejected one, or [] after dropping it."""
         is_invalid = (error.status, error.type) == (400, "about:blank")
         if error.type in TIME_PROBLEMS:
             if not batch.time_was_rejected:
                 return [replace(batch, time_was_rejected=True)]
         elif len(batch.amounts) > 1 and (batch.key is None or is_invalid):
-            # Bisect to isolate the offending name. An earlier attempt rules that out, unless
-            # the batch is plainly invalid, in which case no node can have counted it.
+            # Bisect to isolate the offending name. The halves get new keys, which is safe only
+            # if no node has counted the batch: no attempt was ambiguous, or it is malformed.
             return replace(batch, key=None).halve()
         log.error("dropping rejected increments: amounts=%s reason=%s", batch.amounts, error)
         with self._changed:

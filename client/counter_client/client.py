@@ -6,7 +6,7 @@ import math
 import os
 import threading
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -32,14 +32,19 @@ from .results import (
 from .router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
 from .sessions import new_key, replica_of
 
+NO_KEY = ""  # as the key of an increment, turns deduplication off
 MAX_SERVER_WAIT_S = 60.0
 MAX_TRACKED_REPLICAS = 8
+PAGE_SIZE = 1000  # the server's maximum
+STREAM_READ_BYTES = 8192
 
 
 class Counters:
     """A client for a whole cluster. Create one per process; it is thread-safe and fork-safe.
 
-    Every method that contacts the cluster raises a `CounterError` subclass on failure.
+    Unless a method says otherwise, it raises `Refused` if the cluster rejects the request,
+    `Unreachable` if no node accepts it before the deadline, and ValueError for an empty name or
+    a malformed key. Writes can also raise `MayHaveCounted` and `NotSafeYet`; see `increment`.
 
     Args:
         servers: Node URLs, as a list or separated by commas. Defaults to $COUNTER_SERVERS,
@@ -55,8 +60,9 @@ class Counters:
             With 0, calls fail immediately during an outage.
         own_writes: Make `count` and `windows` include this client's earlier writes, whichever
             node responds. `top`, `counts` and `watch` are always eventually consistent.
-        discover: Also use the peers of `servers`.
-        sticky: Route every request for a counter to the node that checks its bounds.
+        discover: Ask `servers` for their peers, and send requests to those as well.
+        sticky: Send a counter's reads and writes to the same node while it is healthy. By
+            default, only increments with `min` or `max` are routed this way.
 
     Raises:
         ValueError: A URL or the token is malformed.
@@ -86,14 +92,14 @@ class Counters:
         if not tokens_by_url:
             raise ValueError("at least one server is required")
         if token is None:
-            token = next(filter(None, tokens_by_url.values()), "") or _token_from_environment()
+            token = _default_token(tokens_by_url.values())
         ca_file = ca_file or os.environ.get("COUNTER_CA") or None
         options = ConnectionOptions(token, ca_file, cert, connect_timeout)
         if any(url.startswith("https:") for url in tokens_by_url):
             options.tls_context()  # report unreadable files now rather than on first use
         self._router = Router(list(tokens_by_url), options, timeout, connect_deadline, discover)
         self._timeout = timeout
-        self._default_deadline = deadline
+        self._deadline_s = deadline
         self._sticky = sticky
         self._own_writes = OwnWrites(MAX_TRACKED_REPLICAS if own_writes else 0)
         self._streams = ProcessLocal(EventStreams)
@@ -127,27 +133,35 @@ class Counters:
 
         Args:
             name: A counter name, optionally with a window such as "visits@1h".
-            amount: May be negative. With a bound, 0 checks it without counting.
+            amount: May be negative. Pass 0 to check `min` or `max` without counting.
             min: Reject the increment if the result would be lower.
             max: Reject the increment if the result would be higher. All clients send a
                 counter's bounded increments to the same node while it is healthy.
             at: When the event happened, as an aware datetime or Unix time. Selects the window.
-            key: Calls with the same key count once. "" turns deduplication off, so a retry
-                after a lost response may count twice.
+            key: Calls with the same key count once. By default, a key is generated. "" turns
+                deduplication off, so a retry after a lost response may count twice.
             acks: Wait until this many nodes have applied the increment.
             durable: Wait until the increment is on disk.
             deadline: Overrides the client's deadline, in seconds.
 
         Raises:
             OutOfBounds: The result would cross `min` or `max`. Nothing was counted.
+            Refused: The request is invalid, forbidden or over a limit. Nothing was counted.
+            Unreachable: No node accepted the request in time. Nothing was counted.
+            MayHaveCounted: The response was lost. Retry with `key=error.key`.
+            NotSafeYet: The increment was counted, but `acks` or `durable` timed out.
+            ValueError: `name` is empty, `key` is not visible ASCII, or `at` has no time zone.
         """
         query = {"amount": amount, "min": min, "max": max, "at": _format_time(at)}
         query |= self._wait_options(acks, durable, deadline)
         affinity = self._affinity(name, bounded=min is not None or max is not None)
         request = Request("POST", _path("increment", name), query, affinity=affinity)
-        if amount == 0:
-            return self._router.call(request, self._deadline(deadline)).count()
-        return self._write(request, key, self._deadline(deadline)).count()
+        ends_at = self._ends_at(deadline)
+        if amount == 0:  # nothing is written, so it needs no key and there is no id to track
+            return self._router.call(request, ends_at).count()
+        if key == NO_KEY:
+            return self._track_write(self._router.call, request, ends_at).count()
+        return self._write(request, key, ends_at).count()
 
     def increment_many(
         self,
@@ -162,55 +176,52 @@ class Counters:
         """Add {name: amount} to several counters and return their new values.
 
         A batch of up to 1,000 names and 63 KiB is atomic; a larger one is sent in parts. The
-        keyword arguments are those of `increment`.
+        keyword arguments are those of `increment`, except that deduplication cannot be turned
+        off: an empty `key` is replaced with a generated one.
 
         Raises:
+            NotCounted: The batch was rejected, or no node accepted it. Nothing was counted.
+            NotSafeYet: A single-part batch was counted, but `acks` or `durable` timed out.
             MayHaveCounted: Some parts may have been counted. Retry the whole batch with
                 `key=error.key` to complete it.
         """
         query = {"at": _format_time(at), **self._wait_options(acks, durable, deadline)}
-        ends_at = self._deadline(deadline)
-        parts = list(split_batch(amounts))
-        if len(parts) > 1:
-            # A retry must be able to replay every part, but a session retains only the last.
-            key = key or new_key(self._router.clock.now())
-        counts: dict[str, Count] = {}
-        for index, part in enumerate(parts):
-            request = Request("POST", "/increments", query, json.dumps(part).encode())
-            part_key = f"{key}.{index}" if index else key or None
-            try:
-                response = self._write(request, part_key, ends_at)
-            except CounterError as error:
-                if len(parts) == 1 or (index == 0 and isinstance(error, NotCounted)):
-                    raise
-                failure = MayHaveCounted(
-                    f"failed after {len(counts)} of {len(amounts)} names: {error}"
-                )
-                failure.key, failure.tries = str(key), error.tries
-                raise failure from error
-            for name, value in response.json["counts"].items():
-                counts[name] = response.count(value)
-        return counts
+        ends_at = self._ends_at(deadline)
+        parts = [
+            Request("POST", "/increments", query, json.dumps(part).encode())
+            for part in split_batch(amounts)
+        ]
+        if len(parts) == 1:
+            return self._write(parts[0], key, ends_at).counts()
+        # A retry resends every part, so the cluster must remember all of their keys. That rules
+        # out session keys, each of which replaces the previous one.
+        batch_key = key or new_key(self._router.clock.now())
+        return self._write_parts(parts, batch_key, ends_at)
 
     def reset(self, name: str, to: int = 0, *, key: str | None = None) -> Count:
         """Set a counter to `to` and return its value.
 
         Concurrent increments that have not reached the node yet are added on top. Calls with
-        the same `key` take effect once.
+        the same `key` take effect once. If `key` is omitted or empty, one is generated.
+
+        Raises:
+            NotCounted: The reset was rejected, or no node accepted it. Nothing was changed.
+            MayHaveCounted: The response was lost. Retry with `key=error.key`.
         """
         request = Request("POST", _path("reset", name), {"to": to}, affinity=self._affinity(name))
-        return self._write(request, key or None, self._deadline()).count()
+        return self._write(request, key, self._ends_at()).count()
 
     def buffer(self, *, interval: float = 0.05, most: int = 100_000, acks: int = 1) -> Buffer:
         """Return a buffer that sums increments and sends them in the background.
 
         Args:
             interval: Seconds between batches.
-            most: The maximum number of sums waiting to be sent. Further names are dropped.
+            most: The buffer's capacity, in distinct counters and windows. When it is full,
+                increments of any other counter are dropped.
             acks: The number of nodes that should apply each batch.
         """
         write = partial(self.increment_many, acks=acks)
-        return Buffer(write, self._router.clock, interval, most, self._default_deadline)
+        return Buffer(write, self._router.clock, interval, capacity=most, timeout=self._deadline_s)
 
     def count(
         self,
@@ -247,26 +258,29 @@ class Counters:
     def top(self, prefix: str = "", limit: int = 10) -> list[tuple[str, int]]:
         """Return (name, count) for the largest counters with a prefix, up to 1,000."""
         request = Request("GET", "/counts", {"prefix": prefix, "limit": limit, "order": "value"})
-        return list(self._router.call(request, self._deadline()).json["counts"].items())
+        return list(self._router.call(request, self._ends_at()).json["counts"].items())
 
     def counts(self, prefix: str = "") -> Iterator[tuple[str, int]]:
         """Yield (name, count) for every counter with a prefix, sorted by name."""
-        query: dict[str, Any] = {"prefix": prefix, "limit": 1000}
+        query: dict[str, Any] = {"prefix": prefix, "limit": PAGE_SIZE}
         while True:
-            page = self._router.call(Request("GET", "/counts", query), self._deadline()).json
+            page = self._router.call(Request("GET", "/counts", query), self._ends_at()).json
             yield from page["counts"].items()
             if page["next"] is None:
                 return
             query["start"] = page["next"]
 
     def watch(self, name: str = "default") -> Iterator[Count]:
-        """Yield a counter's value now and as it changes, reconnecting until `close`."""
+        """Yield a counter's value now and as it changes, until `close` is called.
+
+        An outage does not raise `Unreachable`; the client keeps trying to reconnect.
+        """
         streams = self._streams.get()
         request = Request("GET", _path("watch", name))
         previous = None
         while not streams.closed.is_set():
             try:
-                response = self._router.call(request, self._deadline())
+                response = self._router.call(request, self._ends_at())
             except Unreachable:
                 streams.closed.wait(MAX_BACKOFF_S)
                 continue
@@ -278,18 +292,25 @@ class Counters:
 
     def now(self) -> float:
         """Return the cluster time as Unix time. A node is asked at most once a minute."""
-        self._router.clock.sync(self._deadline())
+        self._router.clock.sync(self._ends_at())
         return self._router.clock.now()
 
     def peers(self, *, deadline: float | None = None) -> Cluster:
-        """Ask every node for its view of the cluster, and report where they disagree."""
+        """Ask every node for its view of the cluster, and report where they disagree.
+
+        Raises:
+            Unreachable: No node responded. If only some fail, they are listed as problems.
+        """
         views: dict[str, Mapping[str, Any]] = {}
         urls: dict[str, str] = {}  # by node id, since a node may have several URLs
         problems = []
-        for response in self._router.survey(self._deadline(deadline)):
+        for response in self._router.survey(self._ends_at(deadline)):
             url = response.node.url
             if response.outcome is Outcome.OK:
-                views[urls.setdefault(response.json["self"]["id"], url)] = response.json
+                node_id = response.json["self"]["id"]
+                if node_id not in urls:
+                    urls[node_id] = url
+                    views[url] = response.json
             elif response.node.id not in urls:
                 problems.append(f"{url} is not responding: {response.detail}")
         for url, view in views.items():
@@ -300,15 +321,39 @@ class Counters:
         return Cluster(views, problems)
 
     def inspect(self, url: str, path: str) -> Response:
-        """GET a path such as "/metrics" from one of the nodes in `peers`, without failover."""
+        """GET a path such as "/metrics" from one of the nodes in `peers`, without failover.
+
+        Failures are returned rather than raised. `status` is 0 if there was no response.
+        """
         return self._router.probe(url, Request("GET", path))
 
     def _write(self, request: Request, key: str | None, ends_at: float) -> Response:
+        """Apply a write exactly once, under the caller's key or else a generated one."""
+        if key:
+            return self._track_write(self._router.call, replace(request, key=key), ends_at)
+        return self._track_write(self._router.call_with_new_key, request, ends_at)
+
+    def _write_parts(self, parts: list[Request], key: str, ends_at: float) -> dict[str, Count]:
+        """Apply the parts of a batch in order, under the keys KEY, KEY.1, KEY.2 and so on."""
+        counts: dict[str, Count] = {}
+        for index, request in enumerate(parts):
+            part_key = key if index == 0 else f"{key}.{index}"
+            try:
+                counts |= self._write(request, part_key, ends_at).counts()
+            except CounterError as error:
+                if index == 0 and isinstance(error, NotCounted):
+                    raise
+                failure = MayHaveCounted(f"failed after counting {len(counts)} names: {error}")
+                failure.key, failure.tries = key, error.tries
+                raise failure from error
+        return counts
+
+    def _track_write(
+        self, send: Callable[[Request, float], Response], request: Request, ends_at: float
+    ) -> Response:
+        """Send a write and record its id for later reads to wait for."""
         try:
-            if key is None:
-                response = self._router.call_once(request, ends_at)
-            else:
-                response = self._router.call(replace(request, key=key), ends_at)
+            response = send(request, ends_at)
         except NotSafeYet as error:
             self._own_writes.add(error.count.id)
             raise
@@ -335,7 +380,7 @@ class Counters:
             query["timeout"] = self._server_wait(deadline)
         request = Request("GET", _path("count", name), query, affinity=self._affinity(name))
         try:
-            return self._router.call(request, self._deadline(deadline))
+            return self._router.call(request, self._ends_at(deadline))
         except Unreachable as error:
             if "after" in query and HTTPStatus.GATEWAY_TIMEOUT in error.statuses:
                 # A node timed out waiting for these writes. If one was lost in a crash,
@@ -350,21 +395,25 @@ class Counters:
         # The suffix is left out because "@60m" and "@1h" are the same counter.
         return name.partition("@")[0]
 
-    def _deadline(self, seconds: float | None = None) -> float:
-        return time.monotonic() + (self._default_deadline if seconds is None else seconds)
+    def _ends_at(self, seconds: float | None = None) -> float:
+        """Return the monotonic time by which a call that starts now must finish."""
+        if seconds is None:
+            seconds = self._deadline_s
+        return time.monotonic() + seconds
 
     def _wait_options(self, acks: int, durable: bool, deadline: float | None) -> dict[str, Any]:
-        if acks <= 1 and not durable:
-            return {}
-        return {
-            "acks": acks if acks > 1 else None,
-            "durable": "true" if durable else None,
-            "timeout": self._server_wait(deadline),
-        }
+        query: dict[str, Any] = {}
+        if acks > 1:
+            query["acks"] = acks
+        if durable:
+            query["durable"] = "true"
+        if query:
+            query["timeout"] = self._server_wait(deadline)
+        return query
 
     def _server_wait(self, deadline: float | None) -> float:
         """Return how many seconds a node may block and still respond before we time out."""
-        timeout = min(self._timeout, deadline or self._default_deadline)
+        timeout = min(self._timeout, deadline or self._deadline_s)
         return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
 
 
@@ -377,13 +426,17 @@ class OwnWrites:
     def __init__(self, capacity: int) -> None:
         self.ids: tuple[str, ...] = ()  # newest first; a forked child inherits them
         self._capacity = capacity
-        self._lock = ProcessLocal(lambda: threading.Lock())  # serializes updates of `ids`
+        # Guards updates of `ids`. The lambda looks up Lock late, as gevent may yet patch it.
+        self._lock = ProcessLocal(lambda: threading.Lock())
 
     def add(self, increment_id: str) -> None:
         """Record an acknowledged write."""
         replica = replica_of(increment_id)
         with self._lock.get():
-            latest = max(id for id in (increment_id, *self.ids) if id.startswith(replica))
+            # Threads can finish out of order. Ids end in a fixed-width sequence number, so the
+            # greatest string is the replica's latest write.
+            same_replica = [id for id in self.ids if id.startswith(replica)]
+            latest = max([increment_id, *same_replica])
             others = [id for id in self.ids if not id.startswith(replica)]
             self.ids = (latest, *others)[: self._capacity]
 
@@ -408,7 +461,7 @@ class EventStreams:
         self._open.add(stream)
         unparsed = b""
         try:
-            while not self.closed.is_set() and (data := stream.read1(8192)):
+            while not self.closed.is_set() and (data := stream.read1(STREAM_READ_BYTES)):
                 *events, unparsed = (unparsed + data).split(b"\n\n")
                 for event in events:
                     if event.startswith(b"data: "):
@@ -427,9 +480,15 @@ class EventStreams:
                 stream.shutdown()
 
 
-def _token_from_environment() -> str:
+def _default_token(url_tokens: Iterable[str]) -> str:
+    """Return the first token found in the URLs or the environment, or "" if there is none."""
+    for token in url_tokens:
+        if token:
+            return token
+    if token := os.environ.get("COUNTER_TOKEN", ""):
+        return token
     path = os.environ.get("COUNTER_TOKEN_FILE")
-    return os.environ.get("COUNTER_TOKEN") or (read_token(path) if path else "")
+    return read_token(path) if path else ""
 
 
 def _path(action: str, name: str) -> str:

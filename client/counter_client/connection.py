@@ -27,9 +27,9 @@ class ConnectError(Exception):
     """No connection was established, so the request was certainly not sent."""
 
 
-def time_left(deadline: float) -> float:
+def time_left(ends_at: float) -> float:
     """Return the seconds until a monotonic deadline, or raise TimeoutError if it passed."""
-    remaining = deadline - time.monotonic()
+    remaining = ends_at - time.monotonic()
     if remaining <= 0:
         raise TimeoutError("timed out")
     return remaining
@@ -74,13 +74,13 @@ class DeadlineReader(io.RawIOBase):
         self.is_stream = False  # streams never end, so they time out only when idle
         self._raw = raw
         self._socket = sock
-        self._deadline = time.monotonic() + (sock.gettimeout() or 0)
+        self._ends_at = time.monotonic() + (sock.gettimeout() or 0)
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int | None:
-        timeout = STREAM_TIMEOUT_S if self.is_stream else time_left(self._deadline)
+        timeout = STREAM_TIMEOUT_S if self.is_stream else time_left(self._ends_at)
         self._socket.settimeout(timeout)
         return self._raw.readinto(buffer)
 
@@ -119,10 +119,10 @@ class Connection(HTTPConnection):
 
     def _new_conn(self) -> socket.socket:
         assert isinstance(self.timeout, int | float)
-        deadline = time.monotonic() + self.timeout
+        ends_at = time.monotonic() + self.timeout
         failure = OSError(f"{self.host} has no address")
         for family, *_, address in resolve(self._dns_host, self.port, self.timeout):
-            timeout = min(self._connect_timeout, time_left(deadline))
+            timeout = min(self._connect_timeout, time_left(ends_at))
             try:
                 sock = open_socket(family, address, timeout)
             except OSError as error:
@@ -130,7 +130,7 @@ class Connection(HTTPConnection):
                 continue
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # The TLS handshake gets the remaining time.
-            sock.settimeout(max(deadline - time.monotonic(), MIN_TIMEOUT_S))
+            sock.settimeout(max(ends_at - time.monotonic(), MIN_TIMEOUT_S))
             return sock
         raise failure
 

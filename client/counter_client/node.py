@@ -24,6 +24,7 @@ from .sessions import SessionPool
 log = logging.getLogger("counter_client")
 
 COOLDOWN_S = 5.0  # how long a failed node is tried last
+SERVER_WAIT_MARGIN = 1.5  # a node that is asked to wait N seconds may take this many times N
 MAX_IDLE_CONNECTIONS = 128
 HEADER_VALUE = re.compile(r"[!-~]*")
 SERVER_URL = re.compile(r"(?:(?P<scheme>\w+)://)?(?:(?P<credentials>.*)@)?(?P<location>.*)")
@@ -161,6 +162,10 @@ class Response:
         count.node = self.node.url
         return count
 
+    def counts(self) -> dict[str, Count]:
+        """Return the annotated values in the response to a batch, by counter name."""
+        return {name: self.count(value) for name, value in self.json["counts"].items()}
+
 
 class Node:
     """One server, with its connections, sessions and recent health. Thread-safe.
@@ -198,7 +203,8 @@ class Node:
             self._cooldown_until = time.monotonic() + COOLDOWN_S
         response = self.probe(request, timeout)
         # A node that was told to wait for its peers is not to blame if we hang up first.
-        if response.status or timeout > 1.5 * request.query.get("timeout", 0):
+        had_time_to_respond = timeout > SERVER_WAIT_MARGIN * request.query.get("timeout", 0)
+        if response.status or had_time_to_respond:
             self._update_health(response)
         return response
 

@@ -1,4 +1,4 @@
-"""Node selection, failover and discovery. Deadlines here are times on the monotonic clock."""
+"""Node selection, failover and discovery. `ends_at` is always a time on the monotonic clock."""
 
 import hashlib
 import math
@@ -25,6 +25,7 @@ INITIAL_BACKOFF_S = 0.05
 MAX_BACKOFF_S = 1.0
 DISCOVERY_INTERVAL_S = 60.0
 CLOCK_SYNC_INTERVAL_S = 60.0
+DISCOVERY_SHARE = 1 / 3  # of a call's time; the rest is left for the request itself
 
 GET_PEERS = Request("GET", "/peers")
 KEY_PROBLEMS = {"/problems/key-too-old", "/problems/key-reused", "/problems/session-stale"}
@@ -48,10 +49,10 @@ class ClusterClock:
         """Return the estimated cluster time as Unix time, without blocking."""
         return self.monotonic() + self.offset
 
-    def sync(self, deadline: float, force: bool = False) -> None:
+    def sync(self, ends_at: float, force: bool = False) -> None:
         """Fetch the time unless that was done recently. Raises CounterError on failure."""
         if force or abs(time.time() - self._synced_at) > CLOCK_SYNC_INTERVAL_S:
-            response = self._call(Request("GET", "/time"), deadline)
+            response = self._call(Request("GET", "/time"), ends_at)
             self.offset = response.json.get("time", time.time()) - time.monotonic()
             self._synced_at = time.time()
 
@@ -108,23 +109,24 @@ class Router:
         for node in self.nodes():
             node.close()
 
-    def call(self, request: Request, deadline: float) -> Response:
+    def call(self, request: Request, ends_at: float) -> Response:
         """Return the first successful response, backing off after each round of failures.
 
         Raises:
             CounterError: A node rejected the request, or the deadline passed.
         """
         give_up_connecting_at = time.monotonic() + self._connect_deadline
-        self._discover_if_due(deadline)
+        self._discover_if_due(ends_at)
         backoff = INITIAL_BACKOFF_S
         failures: list[Response] = []
         retry_at: dict[Node, float] = {}
         while True:
             nodes = self.nodes(request.affinity)
             for node in nodes:
-                if not retry_at.get(node, 0) <= time.monotonic() < deadline:
+                now = time.monotonic()
+                if now < retry_at.get(node, 0) or now >= ends_at:
                     continue
-                response = node.send(request, self._attempt_timeout(deadline))
+                response = node.send(request, self._attempt_timeout(ends_at))
                 if response.outcome is Outcome.OK:
                     return response
                 failures.append(response)
@@ -135,30 +137,32 @@ class Router:
                 self._discover_at = 0.0  # the membership may have changed
 
             now = time.monotonic()
-            pause = max(jitter.uniform(0, backoff), min(retry_at.values(), default=0) - now)
-            all_down = all(last.outcome is Outcome.NOT_SENT for last in failures[-len(nodes) :])
-            if now + pause >= deadline or (all_down and now + pause >= give_up_connecting_at):
+            earliest_retry_at = min(retry_at.values(), default=0)
+            resume_at = max(now + jitter.uniform(0, backoff), earliest_retry_at)
+            last_round = failures[-len(nodes) :]
+            all_down = all(failure.outcome is Outcome.NOT_SENT for failure in last_round)
+            if resume_at >= ends_at or (all_down and resume_at >= give_up_connecting_at):
                 raise to_error(request, failures)
-            time.sleep(pause)
+            time.sleep(resume_at - now)
             backoff = min(2 * backoff, MAX_BACKOFF_S)
 
-    def call_once(self, request: Request, deadline: float) -> Response:
+    def call_with_new_key(self, request: Request, ends_at: float) -> Response:
         """Like `call`, but generate a key so that the write is applied exactly once."""
         try:
-            return self._call_in_session(request, deadline)
+            return self._call_in_session(request, ends_at)
         except Refused as error:
             if error.type != "/problems/key-too-old":
                 raise
-        self.clock.sync(deadline, force=True)  # the key was new, so our clock is behind
-        return self._call_in_session(request, deadline)
+        self.clock.sync(ends_at, force=True)  # the key was new, so our clock is behind
+        return self._call_in_session(request, ends_at)
 
-    def _call_in_session(self, request: Request, deadline: float) -> Response:
+    def _call_in_session(self, request: Request, ends_at: float) -> Response:
         sessions = self.nodes(request.affinity)[0].sessions.get()
         session = sessions.take()
         now = self.clock.now()
         key = session.key(now) if session else new_key(now)
         try:
-            response = self.call(replace(request, key=key), deadline)
+            response = self.call(replace(request, key=key), ends_at)
         except Refused as error:
             # Abandoning the session here would leak a record whenever a rate limit is hit.
             if session and error.type not in KEY_PROBLEMS:
@@ -166,17 +170,20 @@ class Router:
                 error.key = new_key(now)  # the rejected key is about to become stale
             raise
         replica = replica_of(response.json["id"])
-        session = session.advance() if session and session.home == replica else Session(replica)
+        if session and session.home == replica:
+            session = session.advance()
+        else:
+            session = Session(home=replica)
         response.node.sessions.get().put(session)
         return response
 
-    def survey(self, deadline: float) -> list[Response]:
+    def survey(self, ends_at: float) -> list[Response]:
         """Send `GET /peers` to every node. Raises CounterError if none responds."""
-        first = self.call(GET_PEERS, deadline)
+        first = self.call(GET_PEERS, ends_at)
         nodes = list(dict.fromkeys([*self._seeds.get(), *self._list_members(first)]))
         responses = []
         for index, node in enumerate(nodes):
-            fair_share = (deadline - time.monotonic()) / (len(nodes) - index)
+            fair_share = (ends_at - time.monotonic()) / (len(nodes) - index)
             responses.append(node.probe(GET_PEERS, min(self._timeout, fair_share)))
         return responses
 
@@ -185,10 +192,10 @@ class Router:
         with closing(Node(url, self._options)) as node:
             return node.probe(request, self._timeout)
 
-    def _attempt_timeout(self, deadline: float) -> float:
-        return min(self._timeout, deadline - time.monotonic())
+    def _attempt_timeout(self, ends_at: float) -> float:
+        return min(self._timeout, ends_at - time.monotonic())
 
-    def _discover_if_due(self, deadline: float) -> None:
+    def _discover_if_due(self, ends_at: float) -> None:
         now = time.monotonic()
         if not self._discover or now < self._discover_at:
             return
@@ -199,15 +206,14 @@ class Router:
             # Other threads carry on with the current members. The first time, they must ask
             # too, or they would disagree with other clients about where a counter belongs.
             self._discover_at = now + DISCOVERY_INTERVAL_S
-        # Leave most of the time to the request that is waiting.
-        deadline = now + min(self._timeout, (deadline - now) / 3)
-        response = source.send(GET_PEERS, self._attempt_timeout(deadline))
+        ends_at = now + min(self._timeout, (ends_at - now) * DISCOVERY_SHARE)
+        response = source.send(GET_PEERS, self._attempt_timeout(ends_at))
         if response.outcome is Outcome.OK:
             known = self.nodes()
             members = self._list_members(response)
             jitter.shuffle(members)
             self._members = [
-                node for node in members if node in known or self._verify(node, deadline)
+                node for node in members if node in known or self._verify(node, ends_at)
             ]
         self._has_discovered = True
         self._discover_at = 0.0 if source.failed_recently else now + DISCOVERY_INTERVAL_S
@@ -229,14 +235,14 @@ class Router:
                 members.append(Node(url, self._options, member["id"]))
         return members
 
-    def _verify(self, node: Node, deadline: float) -> bool:
+    def _verify(self, node: Node, ends_at: float) -> bool:
         """Check that an advertised address leads to the same node from this host."""
-        response = node.probe(GET_PEERS, self._attempt_timeout(deadline))
+        response = node.probe(GET_PEERS, self._attempt_timeout(ends_at))
         return bool(response.json.get("self", {}).get("id") == node.id)
 
 
 def to_error(request: Request, failures: Sequence[Response]) -> CounterError:
-    """Summarize a request's failed attempts as the exception that tells the most about it."""
+    """Summarize a request's failed attempts as the most informative exception."""
     tries = tuple((failure.node.url, failure.detail) for failure in failures)
     summary = "; ".join(f"{url}: {detail}" for url, detail in dict(tries).items())
     by_outcome = {failure.outcome: failure for failure in failures}

@@ -16,6 +16,7 @@ from collections import deque
 from dataclasses import dataclass, field, replace
 
 MAX_IDLE_SESSIONS = 1024  # per node
+REPLICA_LENGTH = len("00000000-0000-8000")
 
 
 def new_key(now: float | None = None) -> str:
@@ -27,14 +28,15 @@ def new_key(now: float | None = None) -> str:
     Args:
         now: The Unix time to embed. Defaults to the local clock.
     """
-    millis = f"{int((time.time() if now is None else now) * 1000):012x}"
+    now = time.time() if now is None else now
+    millis = f"{int(now * 1000):012x}"
     rest = secrets.token_hex(9)
     return f"{millis[:8]}-{millis[8:]}-7{rest[:3]}-a{rest[3:6]}-{rest[6:]}"
 
 
 def replica_of(increment_id: str) -> str:
     """Return the replica that counted an increment: the first three groups of its UUID."""
-    return increment_id[:18]
+    return increment_id[:REPLICA_LENGTH]
 
 
 @dataclass(frozen=True)

@@ -76,7 +76,7 @@ class _FakeClock(ClusterClock):
         self.monotonic = now
         self._raise_if_failing = raise_if_failing
 
-    def sync(self, deadline: float, force: bool = False) -> None:
+    def sync(self, ends_at: float, force: bool = False) -> None:
         self._raise_if_failing()
 
 
@@ -94,7 +94,7 @@ class _FakeRouter(Router):
         self._values: dict[tuple[str, int], int] = {}  # by name and window start
         self._records: dict[str, tuple[object, str]] = {}  # (request, increment id) by key
 
-    def call(self, request: Request, deadline: float) -> Response:
+    def call(self, request: Request, ends_at: float) -> Response:
         self._raise_if_failing()
         action, _, name = unquote(request.path[1:]).partition("/")
         query = {key: value for key, value in request.query.items() if value is not None}

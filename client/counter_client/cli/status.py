@@ -24,10 +24,10 @@ CAPACITY_WARNING = 0.8  # fraction of a limit
 def status(invocation: Invocation, wait: float) -> int:
     """Show the state of every node and any problems."""
     counters = invocation.connect()
-    deadline = time.monotonic() + wait
+    ends_at = time.monotonic() + wait
     shown = None
     while True:
-        is_last_attempt = time.monotonic() >= deadline
+        is_last_attempt = time.monotonic() >= ends_at
         try:
             lines, problems = inspect_cluster(counters)
         except Unreachable as error:
