@@ -12,6 +12,8 @@ from counter_client import Refused, Unreachable
 from counter_client.testing import FakeCounters
 from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, ID, response
 
+from tests.helpers import wait_until
+
 CLIENT = Path(__file__).parents[1]
 
 
@@ -151,10 +153,14 @@ def test_no_module_is_imported_while_a_buffer_sends(shared_node):
 def test_forked_child_starts_empty(shared_node, connect, fork):
     """gunicorn forks through Python, whereas uWSGI bypasses Python's fork hooks."""
     program = f"""
-        import ctypes, time
+        import ctypes, threading, time
+        sys.setswitchinterval(60)  # threads now release the GIL only when they block
         buffer = counters.buffer(interval=60)
         buffer.add("{fork}")
-        time.sleep(0.2)  # a raw fork is safe only while no thread is waiting for the GIL
+        # A raw fork is safe only while no thread wants the GIL, so let the sender go idle.
+        [sender] = [each for each in threading.enumerate() if each.name == "counter-buffer"]
+        while sys._current_frames()[sender.ident].f_code is not threading.Condition.wait.__code__:
+            time.sleep(0.001)
         children = []
         for _ in range(3):
             child = {fork}()
@@ -176,8 +182,7 @@ def test_adding_does_not_wait_for_the_nodes(script, connect):
     node = script(release, COUNTED)
     buffer = connect(node).buffer(interval=0.001)
     buffer.add("x")
-    while not node.requests:
-        time.sleep(0.001)
+    wait_until(lambda: node.requests)
     for _ in range(1000):
         buffer.add("x")
     assert buffer.pending == {"x": 1001}
@@ -246,10 +251,10 @@ def test_add_from_the_last_exit_handler_is_sent(shared_node, connect):
 
 
 def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch):
-    def refuse(thread):
+    def fail_to_start(thread):
         raise RuntimeError("can't create new thread at interpreter shutdown")
 
-    monkeypatch.setattr(threading.Thread, "start", refuse)
+    monkeypatch.setattr(threading.Thread, "start", fail_to_start)
     counters = connect(shared_node)
     with counters.buffer() as buffer:
         buffer.add("threadless")

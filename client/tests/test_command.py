@@ -9,7 +9,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -17,6 +16,8 @@ from unittest.mock import Mock
 import pytest
 from counter_client import Counters, MayHaveCounted, Unreachable, __version__, main
 from scripted_node import COUNTED, CUT, HANG, ID, response
+
+from tests.helpers import wait_until
 
 CLIENT = Path(__file__).parents[1]
 COMMAND = [sys.executable, "-m", "counter_client"]
@@ -171,21 +172,21 @@ def test_interrupted_import_resumes(run, tmp_path, monkeypatch):
     monkeypatch.setattr("counter_client.names.MAX_BODY_BYTES", 100)  # five names and the marker
     file = tmp_path / "counts.csv"
     file.write_text("\n".join(f"part/{number},1" for number in range(10)))
-    write = Counters._write
-    requests = []
+    increment_many = Counters.increment_many
+    batches = []
 
-    def fail_once(self, request, *arguments):
-        requests.append(request)
-        if len(requests) == 2:
+    def fail_once(self, amounts, **options):
+        batches.append(amounts)
+        if len(batches) == 2:
             raise MayHaveCounted("no response")
-        return write(self, request, *arguments)
+        return increment_many(self, amounts, **options)
 
-    monkeypatch.setattr(Counters, "_write", fail_once)
+    monkeypatch.setattr(Counters, "increment_many", fail_once)
     status, _, errors = run("import", file)
     assert status == 75
     assert errors.endswith(f"run: counter import {file}\n")
     assert run("import", file)[1].endswith("5 before, 10 now\n")
-    assert len(requests) == 3
+    assert len(batches) == 3
 
 
 def test_import_reports_every_invalid_line(run, tmp_path):
@@ -290,8 +291,7 @@ def test_interrupt_suggests_a_safe_retry_without_the_token(run, script):
     node = script(HANG)
     command = [*COMMAND, "incr", "x", "--servers", str(node).replace("//", "//:secret@")]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
-        while not node.requests:
-            time.sleep(0.01)
+        wait_until(lambda: node.requests)
         process.send_signal(signal.SIGINT)
         errors = process.stderr.read()
     assert process.returncode == 130

@@ -222,20 +222,20 @@ def test_settings_come_from_the_environment(monkeypatch, script, tmp_path):
 
 
 def test_mutual_tls_with_a_token(tmp_path, one_round):
-    certificate = [tmp_path / "crt", tmp_path / "key"]
+    certificate, key = str(tmp_path / "crt"), str(tmp_path / "key")
     command = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec"]
     command += ["-pkeyopt", "ec_paramgen_curve:P-256", "-subj", "/CN=node"]
     command += ["-addext", "subjectAltName=IP:127.0.0.1"]
-    command += ["-out", certificate[0], "-keyout", certificate[1]]
+    command += ["-out", certificate, "-keyout", key]
     subprocess.run(command, check=True, capture_output=True)
     (tmp_path / "tokens").write_text("write secret\n")
     (tmp_path / "tokens").chmod(0o600)
-    options = ["--tls-cert", *certificate[:1], "--tls-key", *certificate[1:]]
-    options += ["--tls-ca", certificate[0], "--tls-client-auth", "required"]
-    with run_node(*map(str, options), "--token-file", str(tmp_path / "tokens")) as url:
+    options = ["--tls-cert", certificate, "--tls-key", key]
+    options += ["--tls-ca", certificate, "--tls-client-auth", "required"]
+    with run_node(*options, "--token-file", str(tmp_path / "tokens")) as url:
         url = url.replace("http://", "https://")
-        access = {"ca_file": str(certificate[0]), "token": "secret", **GENEROUS_TIMEOUTS}
-        with Counters(url, cert=tuple(map(str, certificate)), **access) as counters:
+        access = {"ca_file": certificate, "token": "secret", **GENEROUS_TIMEOUTS}
+        with Counters(url, cert=(certificate, key), **access) as counters:
             assert [counters.increment("x") for _ in range(3)] == [1, 2, 3]
         with Counters(url, **access) as counters:
             with pytest.raises(CounterError):

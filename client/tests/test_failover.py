@@ -19,7 +19,7 @@ from counter_client import (
     Refused,
     Unreachable,
 )
-from counter_client.node import Request
+from counter_client.node import ConnectionOptions, Node, Request
 from counter_client.testing import run_node
 from scripted_node import (
     COUNTED,
@@ -236,8 +236,9 @@ def test_deadline_covers_discovery(script, connect):
     assert connect(node, discover=True, timeout=1e6, deadline=3).increment() == 7
 
 
-def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(script, connect):
-    [node] = connect(script(HANG))._router.nodes()
+def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(script):
+    options = ConnectionOptions(token="", ca_file=None, cert=None, connect_timeout=20)
+    node = Node(str(script(HANG)), options)
     node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
     assert not node.failed_recently
 
