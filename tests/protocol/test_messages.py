@@ -117,7 +117,7 @@ def test_a_strange_request_from_a_buggy_peer_does_no_harm(message, step):
             response = node.rpc.dispatch(Envelope(B, node.id, 1, content))
             assert decode(encode(response), type(response.message)) == response
             peer = network.start("h2:1", ["h1:1"])
-            assert network.run(9, network.counts_agree) < 9
+            network.wait_until(network.counts_agree)
             assert peer.store.value("own", NOW) == 5
 
 

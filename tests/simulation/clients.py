@@ -13,16 +13,26 @@ from counter.crdt.errors import KeyReused, NotCounted
 from counter.crdt.identifiers import MAX_SEQUENCE, Dot, Key, SessionKey
 from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_BOUNDS, Bounds
 from counter.crdt.windows import parse_series, resolve_name
+from tests.simulation import internals
 from tests.simulation.network import Network, Node
 
 KEY_WINDOW_S = 100.0
-RETRY_S = KEY_WINDOW_S - MAX_CLOCK_SKEW_S  # for how long a request may be retried
+RETRY_S = KEY_WINDOW_S - MAX_CLOCK_SKEW_S  # how long a request may be retried
 
 PLAIN_NAMES = list("abcdefgh")
 SERIES = "s@30s:2"
 NAMES = [*PLAIN_NAMES, SERIES]
 KEYS = [f"key-{number}" for number in range(6)]
 AMOUNTS = (-3, -1, 1, 2, 5)
+CONFLICTING_AMOUNT = 7  # no regular request uses it
+
+# Probabilities per request.
+RESET_RATE = 0.05
+KEY_CONFLICT_RATE = 0.2
+BOUNDED_RATE = 0.15
+PROXY_RETRY_RATE = 0.25
+LOST_RESPONSE_RATE = 0.05
+HOME_RATE = 0.85  # a session's request goes straight to its home replica
 
 
 @dataclass(eq=False)
@@ -35,7 +45,7 @@ class Request:
     key: Key | None = None
     bounds: Bounds = NO_BOUNDS
     is_withdrawn: bool = False  # the client saw it rejected, but a proxy's copy may count
-    dots: set[Dot] = field(default_factory=set)  # under which nodes have counted it
+    dots: set[Dot] = field(default_factory=set)  # one for each time a node counted it
 
     def is_home(self, dot: Dot) -> bool:
         return isinstance(self.key, SessionKey) and self.key.session.endswith(dot[0])
@@ -64,7 +74,7 @@ class Clients:
         self._running_nodes = running_nodes
         self._increments: dict[Dot, Increment] = {}
         self._keyed: list[Request] = []
-        self._idle_sessions: list[SessionKey] = []  # the next key of each
+        self._idle_sessions: list[SessionKey] = []  # each session's next key
 
     # The workload.
 
@@ -73,7 +83,7 @@ class Clients:
         self._send(self._new_request(), node)
 
     def send_keyed(self) -> None:
-        """Send a request under a free key, and sometimes a conflicting one."""
+        """Send a request under an unused key, and sometimes a conflicting one."""
         cutoff = self._network.now - 2 * KEY_WINDOW_S
         in_use = {request.key for request in self._keyed if request.sent_at > cutoff}
         if free := [key for key in KEYS if key not in in_use]:
@@ -82,9 +92,9 @@ class Clients:
             if expired:  # the same operation again, which must now count as a new request
                 request.amounts, request.is_reset = expired[0].amounts, expired[0].is_reset
             self._send(request)
-            if self._random.random() < 0.2:
+            if self._random.random() < KEY_CONFLICT_RATE:
                 conflicting = self._new_request(request.key)
-                conflicting.amounts = dict.fromkeys(conflicting.amounts, 7)
+                conflicting.amounts = dict.fromkeys(conflicting.amounts, CONFLICTING_AMOUNT)
                 self._send(conflicting)
 
     def retry(self) -> None:
@@ -99,14 +109,17 @@ class Clients:
         for _ in range(rng.choice((1, 2))):
             key = self._idle_sessions.pop() if self._idle_sessions else None
             request = self._new_request(key or f"first-{len(self._keyed)}")
-            if rng.random() < 0.15:
+            if rng.random() < BOUNDED_RATE:
                 request.bounds = Bounds(maximum=10)
-            if rng.random() < 0.25:
-                self._send(request)  # a proxy gets no response, and retries without saying so
+            if rng.random() < PROXY_RETRY_RATE:
+                self._send(request)  # a proxy gets no response, and silently retries
             nodes = self._running_nodes()
             homes = [node for node in nodes if request.is_home((str(node.store.replica), 0))]
-            dot = self._send(request, homes[0] if homes and rng.random() < 0.85 else None)
-            if rng.random() < 0.05:
+            if homes and rng.random() < HOME_RATE:
+                dot = self._send(request, homes[0])
+            else:
+                dot = self._send(request)
+            if rng.random() < LOST_RESPONSE_RATE:
                 continue  # the response is lost and the client gives up, ending the session
             if key and (dot is None or request.is_home(dot)):
                 request.is_withdrawn = dot is None
@@ -123,7 +136,7 @@ class Clients:
 
     def _new_request(self, key: Key | None = None) -> Request:
         rng = self._random
-        is_reset = rng.random() < 0.05
+        is_reset = rng.random() < RESET_RATE
         if is_reset:
             amounts = {rng.choice(PLAIN_NAMES): rng.choice((0, 0, 10))}
         else:
@@ -139,7 +152,7 @@ class Clients:
         if node is None and (nodes := self._running_nodes()):
             node = self._random.choice(nodes)
         needs_time = request.key is not None or SERIES in request.amounts
-        if node is None or (needs_time and not node.has_right_time):
+        if node is None or (needs_time and not node.has_correct_time):
             return None
         store, now = node.store, node.now()
         try:
@@ -169,7 +182,7 @@ class Clients:
         erases: set[Dot] = set()
         builds_on: set[Dot] = set()
         if request.is_reset:
-            stable = node.store._stable or {}
+            stable = internals.stable_vector(node)
             for dot, earlier in self._applied(node).items():
                 if earlier.counter in request.amounts:
                     erases |= {dot, *earlier.erases}
@@ -185,7 +198,7 @@ class Clients:
             self._increments[replica, sequence] = increment
 
     def would_count_twice(self, changes: Iterable[Change]) -> bool:
-        """Return whether a file holds a duplicate whose other record may have expired.
+        """Return whether a file contains a duplicate whose other record may have expired.
 
         Restoring such a file is outside the exactly-once guarantee.
         """
@@ -239,7 +252,9 @@ class Clients:
         for request in self._keyed:
             if len(request.dots) > 1:
                 dots = sorted(filter(store.has_applied, request.dots))
-                duplicates.update(sorted(dots, key=request.is_home, reverse=True)[1:])
+                # The home's copy is kept, or else the one with the smallest dot.
+                dots.sort(key=request.is_home, reverse=True)
+                duplicates.update(dots[1:])
             if request.is_withdrawn:
                 withdrawn |= request.dots
         if withdrawn:  # these may count once or not at all, so follow the node's decision
@@ -253,7 +268,7 @@ def read_values(node: Node) -> dict[str, int]:
     """Return a node's plain counters and, if it knows the time, its readable windows."""
     now = node.now()
     values = {name: node.store.value(name, now) for name in PLAIN_NAMES}
-    if node.has_right_time:
+    if node.has_correct_time:
         for start, value in node.store.windows(SERIES, parse_series(SERIES).keep + 1, now):
             values[resolve_name(SERIES, start)] = value
     return values

@@ -6,7 +6,7 @@ delays and faults derive from one seed, so every failure is reproducible:
     with simulated_network(seed=7, loss=0.1) as network:
         network.start("h1:1")
         network.start("h2:1", seeds=["h1:1"])
-        assert network.run(5.0, until=network.is_healthy) < 5.0
+        network.wait_until(network.is_healthy, timeout_s=5)
 """
 
 import contextlib
@@ -36,6 +36,10 @@ from replication import Replicator
 from tests.simulation.scheduler import Process, Scheduler
 
 DEFAULTS = Config()
+WAIT_TIMEOUT_S = 9.0  # ample for a small cluster to converge with the default options
+NEVER = 1e9  # a virtual time that no test reaches
+POLL_INTERVAL_S = 0.05
+MAX_DUPLICATE_DELAY_S = 20.0
 HEADER_BYTES = 192  # the mean of a request's HTTP head (209 bytes) and a response's (174)
 EPOCH_S = 1_765_843_200.0  # the true Unix time when the simulation starts
 
@@ -101,8 +105,11 @@ class Node(Process):
         return self.readiness.has_heard_clocks and self.clock.is_known
 
     @property
-    def has_right_time(self) -> bool:
+    def has_correct_time(self) -> bool:
         return self.knows_time and abs(self.now() - self.network.true_time()) <= MAX_SKEW_S
+
+    def has_joined(self) -> bool:
+        return not self.readiness.is_joining
 
     def wall(self) -> float:
         return self.network.true_time() + self.network.clock_errors.get(self.address, 0.0)
@@ -150,7 +157,7 @@ class VirtualTransport:
         route = (self._address, self._routes.setdefault(address, backend))
         for attempt in itertools.count():
             try:
-                return network.exchange(route, request, policy.read_timeout_s)
+                return network.round_trip(route, request, policy.read_timeout_s)
             except PeerError:
                 is_aborted = self._disconnected_at.get(address, -inf) > started_at
                 is_overdue = network.now > started_at + policy.deadline_s
@@ -170,22 +177,22 @@ class VirtualTransport:
 
 
 class Network(Scheduler):
-    """Delivers messages late, twice or never."""
+    """A network that delays, duplicates and drops messages."""
 
     def __init__(
         self,
         seed: int,
         loss: float = 0.0,
-        repeat: float = 0.0,
+        duplication: float = 0.0,
         delay_s: float = 0.01,
         config: Config = DEFAULTS,
     ) -> None:
         super().__init__()
         self.rng = random.Random(seed)
         self.loss = loss  # the probability that a message is lost
-        self.repeat = repeat  # the probability that a request arrives again later
+        self.duplication = duplication  # the probability that a request arrives again later
         self.delay_s = delay_s
-        self.encoded = 1.0  # the fraction of messages that go through JSON
+        self.encoded_fraction = 1.0  # the fraction of messages that go through JSON
         self.config = config
 
         self.nodes: dict[str, Node] = {}  # the latest process at each address
@@ -196,7 +203,7 @@ class Network(Scheduler):
         self.clock_errors: dict[str, float] = {}  # seconds ahead, by address
 
         self.bytes = 0  # of all encoded messages
-        self.largest = 0  # bytes in the largest message
+        self.max_message_bytes = 0  # bytes in the largest message
 
     # Nodes.
 
@@ -207,7 +214,7 @@ class Network(Scheduler):
         advertise: str | None = None,
         file: DataFile = NO_FILE,
     ) -> Node:
-        """Start a node, which advertises its real address unless told otherwise."""
+        """Start a node, which advertises its real address by default."""
         advertise = address if advertise is None else advertise
         config = dataclasses.replace(self.config, peers=tuple(seeds), advertise=advertise)
         if address in self.nodes:
@@ -242,9 +249,16 @@ class Network(Scheduler):
         return EPOCH_S + self.now
 
     def run(
-        self, seconds: float, until: Callable[[], object] | None = None, step_s: float = 0.05
+        self,
+        seconds: float,
+        until: Callable[[], object] | None = None,
+        step_s: float = POLL_INTERVAL_S,
     ) -> float:
-        """Let time pass. Return how long `until` took to become true, or else infinity."""
+        """Advance the clock by `seconds`, stopping early if `until` becomes true.
+
+        Returns:
+            The seconds that `until` took to become true, or infinity if it never did.
+        """
         started_at, end = self.now, self.now + seconds
         while until is None or not until():
             self.run_until(min(self.now + step_s, end) if until else end)
@@ -252,10 +266,25 @@ class Network(Scheduler):
                 return inf
         return self.now - started_at
 
+    def wait_until(
+        self,
+        condition: Callable[[], object],
+        timeout_s: float = WAIT_TIMEOUT_S,
+        step_s: float = POLL_INTERVAL_S,
+    ) -> float:
+        """Advance the clock until a condition is true, and return the seconds elapsed.
+
+        Raises:
+            AssertionError: The timeout expired first.
+        """
+        elapsed_s = self.run(timeout_s, condition, step_s)
+        assert elapsed_s < inf, f"timed out after {timeout_s} s: {condition.__qualname__}"
+        return elapsed_s
+
     # Messages.
 
-    def exchange(self, route: tuple[str, str], request: Envelope, timeout_s: float) -> Envelope:
-        """Make one attempt to carry a request along (from, to) and its response back."""
+    def round_trip(self, route: tuple[str, str], request: Envelope, timeout_s: float) -> Envelope:
+        """Make one attempt to send a request over a (from, to) route, and return the response."""
         self.sleep(self._latency_s())
         target = self.nodes.get(route[1])
         if target is None or route in self.cut_links:
@@ -264,8 +293,12 @@ class Network(Scheduler):
         if not target.alive:
             raise PeerDown("refused")
         request = self._transmit(request)
-        if self.rng.random() < self.repeat:
-            self.spawn(target, lambda: target.rpc.dispatch(request), self.rng.uniform(0, 20))
+        if self.rng.random() < self.duplication:
+            self.spawn(
+                target,
+                lambda: target.rpc.dispatch(request),
+                self.rng.uniform(0, MAX_DUPLICATE_DELAY_S),
+            )
         if target.paused_until > self.now:
             self.spawn(target, lambda: target.rpc.dispatch(request))
         elif self.rng.random() >= self.loss:
@@ -280,12 +313,12 @@ class Network(Scheduler):
         return self.delay_s * (self.rng.uniform(0.5, 1.0) + self.rng.expovariate(5))
 
     def _transmit(self, envelope: Envelope) -> Envelope:
-        """Return what arrives. Nodes never modify a message, so most can skip the codec."""
-        if self.rng.random() >= self.encoded:
+        """Return the message as received. Skipping the codec is safe, as none is ever mutated."""
+        if self.rng.random() >= self.encoded_fraction:
             return envelope
         body = encode(envelope)
         self.bytes += len(body) + HEADER_BYTES
-        self.largest = max(self.largest, len(body))
+        self.max_message_bytes = max(self.max_message_bytes, len(body))
         return decode(body, type(envelope.message))
 
     # Conditions.

@@ -8,7 +8,7 @@ Nodes crash, pause, shut down and restart, at the same address or a new one, wit
 their own, or an old backup. One machine has a wrong clock. Clients retry at any node. Rolling
 restarts and a few other operations follow once the faults have stopped.
 
-At all times, each node must show the sum of the increments that it has applied, counting each
+At all times, each node must report the sum of the increments that it has applied, counting each
 request once. In the end, all nodes must agree.
 """
 
@@ -25,6 +25,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from counter.protocol.messages import State
 from counter.runtime.config import Config
+from tests.simulation import internals
 from tests.simulation.clients import KEY_WINDOW_S, Clients
 from tests.simulation.network import EPOCH_S, NO_FILE, DataFile, Network, Node
 
@@ -39,24 +40,25 @@ CONFIG = Config(
 )
 PEER_CONSTANTS = {"SEED_RETRY_S": 30.0, "RESOLVE_INTERVAL_S": 200.0, "WORKERS": 4}
 PAGE_ITEMS = 9  # so that even short deltas need several pages
-SETTLE_S = 600.0  # for a cluster to recover after the last fault
+DISCOVERY_TIMEOUT_S = 60.0
+SETTLE_S = 600.0  # time allowed for a cluster to recover after the last fault
 HOURLY = "hourly@1h"  # outlives a schedule, unless a wrong clock expires it
 
 # The seeds of machine `index` among `size`. In the first three, machine 0 has none.
 TOPOLOGIES = {
-    "chain": lambda index, size, rng: range(index)[-1:],
-    "star": lambda index, size, rng: range(index)[:1],
+    "chain": lambda index, size, rng: [index - 1] if index > 0 else [],
+    "star": lambda index, size, rng: [0] if index > 0 else [],
     "tree": lambda index, size, rng: rng.sample(range(index), min(index, 1)),
     "ring": lambda index, size, rng: [(index + 1) % size],
     "mesh": lambda index, size, rng: range(size),
 }
 
-CLOCK_ERRORS_S = (0, -3, 50, -50, 400, -400, 1e7, -1e7)  # of the wrong clocks
+CLOCK_ERRORS_S = (0, -3, 50, -50, 400, -400, 1e7, -1e7)  # offsets for the skewed machine's clock
 
 
 @dataclass(eq=False)
 class Machine:
-    """Where one node after another runs."""
+    """A host whose name, seeds and data file persist across node restarts."""
 
     name: str  # resolves to its current address
     address: str
@@ -65,18 +67,18 @@ class Machine:
 
 
 class Simulation:
-    """A cluster with its clients and its faults."""
+    """One randomized run of a cluster under load and fault injection."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.network = Network(
             seed,
             loss=self.random.choice((0, 0.05, 0.2)),
-            repeat=self.random.choice((0, 0.1)),
+            duplication=self.random.choice((0, 0.1)),
             delay_s=self.random.choice((0.001, 0.05, 0.3)),
             config=CONFIG,
         )
-        self.network.encoded = 0.05
+        self.network.encoded_fraction = 0.05
         self.clients = Clients(self.network, self.random, self.running_nodes)
 
         size = self.random.choice((2, 3, 3, 3, 4))
@@ -85,11 +87,11 @@ class Simulation:
         for index in range(size):
             seeds = [f"m{other}:1" for other in topology(index, size, self.random)]
             self.machines.append(Machine(f"m{index}:1", f"h{index}:1", seeds))
-        self.wrong_clock = self.random.choice(self.machines)
+        self.skewed_machine = self.random.choice(self.machines)
         self.dead: dict[tuple[Node, str], int] = {}  # incarnations by (observer, peer id)
         self.backups = [NO_FILE]
 
-        # In calm schedules keys have time to expire; in others, few nodes live that long.
+        # A low restart rate lets nodes live long enough to expire keys.
         self.restart_weight = self.random.choice((0.3, 1, 3))
 
     def running_nodes(self) -> list[Node]:
@@ -113,7 +115,7 @@ class Simulation:
         previous, machine.address = machine.address, f"h{len(self.network.nodes)}:2"
         errors[machine.address] = errors.pop(previous, 0.0)
 
-    def have_met(self) -> bool:
+    def is_fully_discovered(self) -> bool:
         """Return whether every node knows all others, even if it cannot reach them now."""
         nodes = self.network.alive()
         return all(one is other or knows(one, other) for one in nodes for other in nodes)
@@ -121,12 +123,12 @@ class Simulation:
     def stop_node(self) -> None:
         """Crash a node or shut it down gracefully.
 
-        All nodes must have met first. Otherwise the only node that knows two others could
+        Discovery must be complete. Otherwise the only node that knows two others could
         exit, and those two would expire keys that they need when they find each other.
         """
-        took_s = self.network.run(60.0, self.have_met, step_s=1.0)
+        elapsed_s = self.network.run(DISCOVERY_TIMEOUT_S, self.is_fully_discovered, step_s=1.0)
         nodes = self.running_nodes()
-        if not nodes or took_s == inf:
+        if not nodes or elapsed_s == inf:
             return
         node = self.random.choice(nodes)
         if self.random.random() < 0.5:
@@ -157,7 +159,10 @@ class Simulation:
             route = (machine.address, other.address)
             self.network.cut_links -= {route, route[::-1]}
             node = self.start(machine, file, other.address)
-            if self.network.run(60.0, lambda: knows(other, node) and knows(node, other)) == inf:
+            elapsed_s = self.network.run(
+                DISCOVERY_TIMEOUT_S, lambda: knows(other, node) and knows(node, other)
+            )
+            if elapsed_s == inf:
                 self.network.kill(node.address)
                 return
         else:
@@ -192,7 +197,7 @@ class Simulation:
             self.network.cut_links.add((addresses[0], addresses[1]))
 
     def set_clock(self) -> None:
-        self.network.clock_errors[self.wrong_clock.address] = self.random.choice(CLOCK_ERRORS_S)
+        self.network.clock_errors[self.skewed_machine.address] = self.random.choice(CLOCK_ERRORS_S)
 
     def idle(self) -> None:
         self.network.run(self.random.uniform(0, 3 * KEY_WINDOW_S))
@@ -208,12 +213,12 @@ class Simulation:
         ):
             for machine in self.machines:
                 self.start(machine)
-            self.await_agreement()
+            self.await_convergence()
             self.inject_faults()
             self.recover()
-            operations = (self.rolling_restart, self.boot_in_isolation, self.cycle_wrong_clock)
+            operations = (self.rolling_restart, self.boot_in_isolation, self.cycle_skewed_machine)
             self.random.choice(operations)()
-            self.lose_node()
+            self.replace_crashed_node()
 
     def inject_faults(self, steps: int = 150) -> None:
         weights = {
@@ -246,10 +251,10 @@ class Simulation:
             self.restart_node()
             self.network.run(1.0)
         self.network.run(3 * CONFIG.heartbeat_interval)
-        self.await_agreement()
+        self.await_convergence()
 
     def rolling_restart(self) -> None:
-        """Restart all nodes without files, in any order, each once the last one is ready."""
+        """Restart all nodes without files, in random order, waiting for each to be ready."""
         dots = []
         for machine in self.random.sample(self.machines, len(self.machines)):
             dots.append(self.node_on(machine).increment("restarts"))
@@ -257,13 +262,13 @@ class Simulation:
             if self.random.random() < 0.3:
                 self.move(machine)
             self.await_ready(self.start(machine))
-        self.await_agreement()
+        self.await_convergence()
         for node in self.network.alive():
             assert all(map(node.store.has_applied, dots)), "a rolling restart lost counts"
 
     def boot_in_isolation(self) -> None:
         """Reboot a machine from its file, with a wrong clock and without a network."""
-        machine = self.wrong_clock
+        machine = self.skewed_machine
         self.node_on(machine).store.increment(HOURLY, 1, EPOCH_S)
         self.network.shut_down(machine.address)
         self.network.partition([machine.address])
@@ -275,9 +280,9 @@ class Simulation:
         self.recover()
         self.check_time()
 
-    def cycle_wrong_clock(self) -> None:
+    def cycle_skewed_machine(self) -> None:
         """Restart the machine with the wrong clock at new addresses, then remove it."""
-        machine = self.wrong_clock
+        machine = self.skewed_machine
         self.node_on(machine).store.increment(HOURLY, 1, EPOCH_S)
         self.network.shut_down(machine.address)
         self.set_clock()
@@ -290,7 +295,7 @@ class Simulation:
         self.check_time()
         self.recover()
 
-    def lose_node(self) -> None:
+    def replace_crashed_node(self) -> None:
         """Crash a node, partition the others for a while, and then replace it."""
         addresses = [machine.address for machine in self.machines]
         self.network.kill(addresses[0])
@@ -299,21 +304,20 @@ class Simulation:
         assert not self.node_on(self.machines[1]).membership.active(), "a silent peer is active"
         self.check(self.network.alive())
         self.network.heal()
-        self.await_agreement()
+        self.await_convergence()
         newcomer = self.start(self.machines[0], NO_FILE, addresses[1])
-        self.await_agreement()
+        self.await_convergence()
         self.network.run(CONFIG.peer_timeout)
         dead = [peer.address for peer in newcomer.membership.dead()]
         assert newcomer.address not in dead, "a replaced node is still expected back"
 
     def await_ready(self, node: Node) -> None:
-        assert self.network.run(SETTLE_S, lambda: not node.readiness.is_joining) < inf
+        self.network.wait_until(node.has_joined, SETTLE_S)
 
-    def await_agreement(self) -> None:
+    def await_convergence(self) -> None:
         """Wait until all nodes agree on the members and the counts."""
         before = {node: node.store.vector() for node in self.network.alive()}
-        took_s = self.network.run(SETTLE_S, self.network.is_healthy, step_s=1.0)
-        assert took_s < inf, "the nodes do not converge"
+        self.network.wait_until(self.network.is_healthy, SETTLE_S, step_s=1.0)
         for node, vector in before.items():
             assert all(map(node.store.has_applied, vector.items())), "increments were lost"
         self.check(self.network.alive())
@@ -335,14 +339,13 @@ class Simulation:
         dot = node.store.last_dot()
         for peer in node.membership.active():
             if dot and node.replicator.count_unacked(peer.id) == 0:
-                assert processes[peer.id].store.has_applied(dot), "an ack was made up"
+                assert processes[peer.id].store.has_applied(dot), "a peer lacks an acked write"
 
     def check_writers(self) -> None:
         """No two nodes write to the same replica, or are entitled to do so later."""
         writers: list[str] = []
         for node in self.network.alive():
-            replicas = {node.store.replica, *node.store._released}
-            writers += [replica for replica in replicas if replica]
+            writers += internals.writable_replicas(node)
         assert len(set(writers)) == len(writers), "a replica has two writers"
 
     def check_members(self, node: Node, processes: dict[str, Node]) -> None:
@@ -359,15 +362,15 @@ class Simulation:
 
     def check_clock(self, node: Node) -> None:
         """A node uses the wrong time only if its own clock is wrong and it has no other."""
-        if node.knows_time and not node.has_right_time:
-            assert node.address == self.wrong_clock.address, "a wrong clock misled another node"
+        if node.knows_time and not node.has_correct_time:
+            assert node.address == self.skewed_machine.address, "a wrong clock misled another node"
             has_other_clock = any(node.clock.skew(peer.id) for peer in node.membership.active())
             assert not has_other_clock, "a node trusts its own clock over the others"
 
     def check_time(self) -> None:
-        """Once the wrong clock is gone, it has left no trace."""
+        """Cluster time and windowed counts are correct once the skewed clock is gone."""
         for node in self.network.alive():
-            assert node.has_right_time, "the cluster time has not recovered"
+            assert node.has_correct_time, "the cluster time has not recovered"
             assert node.store.value(HOURLY, EPOCH_S) == 1, "a wrong clock destroyed counts"
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from counter.protocol.messages import JoinRequest, Member
 from counter.protocol.rpc import Caller
+from tests.simulation.network import NEVER
 
 
 def nobody_is_dead(network):
@@ -19,25 +20,25 @@ def test_a_seed_can_be_a_name_for_several_nodes_or_a_load_balancer(network):
         network.start(address, ["all:1"])
         network.run(0.3)
     network.start("h4:1", ["balancer:1"])
-    assert network.run(15, network.is_healthy) < 15
+    network.wait_until(network.is_healthy, timeout_s=15)
 
 
 @pytest.mark.parametrize("fanout", [1, 10])
 def test_a_cluster_larger_than_the_fanout_converges_and_detects_failures(network, fanout):
     network.config = replace(network.config, fanout=fanout)
     nodes = [network.start(f"h{number}:1", ["h0:1"]) for number in range(14)]
-    assert network.run(15, network.is_healthy) < 15
+    network.wait_until(network.is_healthy, timeout_s=15)
     nodes[5].increment()
-    assert network.run(9, network.counts_agree) < 9
-    nodes[6].paused_until = 1e9
+    network.wait_until(network.counts_agree)
+    nodes[6].paused_until = NEVER
     network.run(15)
     assert all(len(node.membership.dead()) == 1 for node in nodes if node is not nodes[6])
 
 
 def test_a_sender_without_an_address_does_not_become_a_member(network):
-    """Nobody could detect its failure."""
-    node, stranger = network.start("h1:1"), Member("99999999-0000-8000", "")
-    node.membership.handle_join(JoinRequest([stranger], "h1:1"), Caller(stranger.id, False))
+    """It could not be probed, so its failure would go undetected."""
+    node, sender = network.start("h1:1"), Member("99999999-0000-8000", "")
+    node.membership.handle_join(JoinRequest([sender], "h1:1"), Caller(sender.id, is_retry=False))
     assert node.membership.known() == []
 
 
@@ -45,7 +46,7 @@ def test_a_node_can_move_while_its_old_address_still_leads_to_it(network, trio):
     network.kill("h3:1")
     network.balancers["h3:1"] = ["new:1"]
     network.start("new:1", ["h1:1"])
-    assert network.run(30, network.is_healthy) < 30
+    network.wait_until(network.is_healthy, timeout_s=30)
 
 
 def test_a_node_that_left_during_a_partition_does_not_stay_dead(network, trio):
@@ -54,7 +55,7 @@ def test_a_node_that_left_during_a_partition_does_not_stay_dead(network, trio):
     network.shut_down("h3:1")
     network.run(60)
     network.heal()
-    assert network.run(30, lambda: network.is_healthy() and nobody_is_dead(network)) < 30
+    network.wait_until(lambda: network.is_healthy() and nobody_is_dead(network), timeout_s=30)
 
 
 def test_a_node_that_takes_over_a_data_file_replaces_its_previous_owner(network, trio):
@@ -86,7 +87,7 @@ def test_an_operator_can_forget_a_dead_peer_at_any_node(network, trio):
     network.run(10)
     assert not trio[0].membership.forget(trio[1].id)
     assert trio[0].membership.forget(trio[2].id)
-    assert network.run(3, lambda: nobody_is_dead(network)) < 3
+    network.wait_until(lambda: nobody_is_dead(network), timeout_s=3)
 
 
 def test_joining_does_not_wait_for_a_seed_that_the_cluster_knows_is_dead(network, trio):
@@ -97,7 +98,7 @@ def test_joining_does_not_wait_for_a_seed_that_the_cluster_knows_is_dead(network
     network.kill("h3:1")
     network.run(60)
     newcomer = network.start("h4:1", ["h1:1", "h3:1"])
-    assert network.run(9, lambda: not newcomer.readiness.is_joining) < 1
+    network.wait_until(newcomer.has_joined, timeout_s=1)
 
 
 def test_an_unusable_advertised_address_is_reported_and_bypassed(network, caplog):
@@ -107,7 +108,7 @@ def test_an_unusable_advertised_address_is_reported_and_bypassed(network, caplog
     nodes = [network.start(address, seeds, advertise="private:1") for address in seeds]
     network.run(20)
     nodes[0].increment()
-    assert network.run(1, network.is_healthy) < 1
+    network.wait_until(network.is_healthy, timeout_s=1)
     assert "--advertise" in caplog.text
 
 
@@ -127,4 +128,4 @@ def test_a_partitioned_node_keeps_cluster_time_when_its_clock_jumps(network, tri
     network.run(20)
     network.clock_errors["h1:1"] = 1e6
     network.run(20)
-    assert trio[0].has_right_time
+    assert trio[0].has_correct_time

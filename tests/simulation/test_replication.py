@@ -9,6 +9,8 @@ from counter.crdt.store import CounterStore
 from counter.protocol.messages import MAX_MESSAGE_BYTES, HandoffRequest
 from counter.protocol.rpc import Caller
 from tests.helpers import send_changes
+from tests.simulation import internals
+from tests.simulation.network import NEVER, WAIT_TIMEOUT_S
 
 
 def count(node, name="a"):
@@ -23,8 +25,12 @@ def fill(node, size):
 def wait_for_acks(node, result, nodes):
     """Wait as a request thread would, and return the number of acks."""
     acks = []
-    node.network.spawn(node, lambda: acks.append(node.replicator.wait_for_acks(result, nodes, 9)))
-    node.network.run(10, until=lambda: acks)
+
+    def wait():
+        acks.append(node.replicator.wait_for_acks(result, nodes, WAIT_TIMEOUT_S))
+
+    node.network.spawn(node, wait)
+    node.network.wait_until(lambda: acks, timeout_s=WAIT_TIMEOUT_S + 1)
     return acks[0]
 
 
@@ -34,7 +40,7 @@ def small_pages(monkeypatch):
 
 
 def test_a_hung_peer_does_not_delay_pushes_to_the_others(network, trio):
-    trio[2].paused_until = 1e9
+    trio[2].paused_until = NEVER
     for expected in range(1, 50):
         trio[0].increment()
         network.run(0.2)
@@ -54,7 +60,7 @@ def test_one_way_connectivity_is_enough_for_transfers_and_acks(network, small_pa
     hidden = network.start("h2:1", ["h1:1"], advertise="nowhere:1")
     fill(seed, 100)
     fill(hidden, 100)
-    assert network.run(5, network.counts_agree) < 5
+    network.wait_until(network.counts_agree, timeout_s=5)
     assert wait_for_acks(seed, seed.store.increment("a", 1, seed.now()), nodes=2) == 2
     network.shut_down("h1:1")
     assert seed.unreplicated == 0
@@ -74,7 +80,8 @@ def test_a_transfer_that_makes_progress_outlasts_the_join_timeout(network, small
     network.delay_s = 0.3
     fill(network.start("h1:1"), 500)
     newcomer = network.start("h2:1", ["h1:1"])
-    assert 10 < network.run(99, lambda: not newcomer.readiness.is_joining) < 99
+    elapsed_s = network.wait_until(newcomer.has_joined, timeout_s=99)
+    assert elapsed_s > newcomer.config.join_timeout
     assert network.counts_agree()
 
 
@@ -86,7 +93,7 @@ def test_a_restarted_first_node_is_not_ready_while_it_catches_up(network, small_
     restarted = network.start("h1:1")
     network.run(restarted.readiness.remaining_grace_s())
     assert restarted.readiness.is_joining
-    assert network.run(9, network.is_healthy) < 9
+    network.wait_until(network.is_healthy)
 
 
 def test_long_names_and_keys_fit_in_a_message(network):
@@ -95,8 +102,8 @@ def test_long_names_and_keys_fit_in_a_message(network):
     for number in range(1600):
         node.store.increment_many({f"{number}{name}": 1}, node.now(), f"{number:0250}")
     network.start("h2:1", ["h1:1"])
-    assert network.run(9, network.is_healthy) < 9
-    assert network.largest < MAX_MESSAGE_BYTES
+    network.wait_until(network.is_healthy)
+    assert network.max_message_bytes < MAX_MESSAGE_BYTES
 
 
 def test_cancellations_arrive_before_the_increments_that_they_cancel(network, small_pages):
@@ -121,7 +128,7 @@ def test_graceful_restarts_reuse_replicas(network, trio):
         network.nodes[old.address].increment()
         assert network.shut_down(old.address) < 1
         network.start(old.address, old.config.peers)
-        assert network.run(9, network.is_healthy) < 3
+        network.wait_until(network.is_healthy, timeout_s=3)
     assert count(network.alive()[0]) == 30
     assert len(network.alive()[0].store.vector()) <= 6
 
@@ -143,7 +150,7 @@ def test_a_rolling_restart_of_a_chain_keeps_the_counts(network, order):
     for address in order:
         network.shut_down(address)
         node = network.start(address, seeds[address])
-        network.run(20, lambda node=node: not node.readiness.is_joining)
+        network.wait_until(node.has_joined, timeout_s=20)
     network.run(3)
     assert [count(node) for node in network.alive()] == [3, 3, 3]
 
@@ -156,7 +163,7 @@ def test_a_stopping_node_waits_for_dead_peers(network, trio, outage_s, unreplica
     network.run(20)
     fill(trio[0], 7)
     network.spawn(trio[1], network.heal, outage_s)
-    assert network.shut_down("h1:1") < 5.1
+    assert network.shut_down("h1:1") < network.config.drain_timeout + 0.1
     assert trio[0].unreplicated == unreplicated
 
 
@@ -171,7 +178,7 @@ def test_a_stopping_node_warns_if_only_dead_peers_have_its_increments(network, t
 
 def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, trio):
     def read():
-        outcome = reader.replicator.pull_from_all(9, ignore_dead=False)
+        outcome = reader.replicator.pull_from_all(WAIT_TIMEOUT_S, ignore_dead=False)
         results.append((outcome.timed_out, count(reader)))
 
     reader, other, leaving = trio
@@ -182,27 +189,11 @@ def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, t
     leaving.paused_until = network.now + 0.2
     network.spawn(reader, read)
     network.shut_down("h3:1")
-    network.run(9)
+    network.wait_until(lambda: results)
     assert results == [([], 1)]
 
 
 # VM snapshots.
-
-
-def clone(network, original):
-    """Start a disconnected copy of a node, with its id, replica and replication progress."""
-    copy = network.start("copy:1")
-    network.partition(["copy:1"])
-    send_changes(original.store, copy.store)
-    copy.store.adopt_replicas(original.replicator._own_vector())
-    copy.membership._table.own = original.membership.own
-    copy.membership.restore(original.membership.members())
-    copy.replicator._stamps._latest = original.replicator._stamps._latest
-    for peer_id, state in original.replicator._states.items():
-        for name in ("needs_pull", "push_cursor", "acked", "agreed_digest", "_stamps_sent"):
-            setattr(copy.replicator._state_of(peer_id), name, getattr(state, name))
-    copy.paused_until = network.now + 2
-    return copy
 
 
 def restore_snapshot(network, original, increments_before=1):
@@ -210,9 +201,12 @@ def restore_snapshot(network, original, increments_before=1):
     for _ in range(increments_before):
         original.increment()
     network.run(3)
-    copy = clone(network, original)
+    copy = network.start("copy:1")
+    network.partition(["copy:1"])
+    internals.copy_memory(original, copy)
+    copy.paused_until = network.now + 2
     fill(original, 20)
-    network.run(1.99)
+    network.run(1.99)  # swap the nodes just before the copy resumes
     del network.nodes["copy:1"]
     network.kill("h1:1")
     network.nodes["h1:1"] = copy
@@ -225,7 +219,7 @@ def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, t
     copy = restore_snapshot(network, trio[0])
     batch = {f"new{number}": 1 for number in range(size)}
     assert wait_for_acks(copy, copy.store.increment_many(batch, copy.now()), nodes=2) == 0
-    assert network.run(20, network.is_healthy) < 20
+    network.wait_until(network.is_healthy, timeout_s=20)
     assert copy.id != trio[0].id
     assert all(node.store.values() == trio[0].store.values() for node in network.alive())
     assert wait_for_acks(copy, copy.store.increment("a", 1, copy.now()), nodes=3) == 3
@@ -242,7 +236,7 @@ def test_a_snapshot_from_before_the_first_write_keeps_its_increments(network, tr
     """Each copy then picks a replica of its own, so no sequence number is reused."""
     copy = restore_snapshot(network, trio[0], increments_before=0)
     assert wait_for_acks(copy, copy.store.increment("a", 5, copy.now()), nodes=3) == 3
-    assert network.run(20, network.counts_agree) < 20
+    network.wait_until(network.counts_agree, timeout_s=20)
     assert count(trio[1]) == 5
 
 
@@ -250,15 +244,14 @@ def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
     trio[0].increment()
     network.run(3)
     network.cut_links |= {("h2:1", "h1:1"), ("h2:1", "h3:1")}  # it cannot pull
-    vars(trio[1].store).update(vars(CounterStore()))
-    assert network.run(3, network.counts_agree) < 3
+    internals.wipe_store(trio[1])
+    network.wait_until(network.counts_agree, timeout_s=3)
 
 
 def test_an_occasional_batch_does_not_delay_the_next_push(network, trio):
     fill(trio[0], 100)
-    network.run(1, network.counts_agree)
-    states = trio[0].replicator._states.values()
-    assert all(state.next_push_at <= trio[0].clock.monotonic() for state in states)
+    network.wait_until(network.counts_agree, timeout_s=1)
+    assert not internals.is_push_throttled(trio[0])
 
 
 def test_a_faulty_peer_can_reset_a_node_at_most_once_a_minute(network):
@@ -266,7 +259,7 @@ def test_a_faulty_peer_can_reset_a_node_at_most_once_a_minute(network):
     ids = set()
     for expected in (1, 1, 2):
         node.increment()
-        node.replicator._recover_from_fork(discard=True)
+        internals.report_fork(node)
         ids.add(node.id)
         assert len(ids) == expected
         network.run(40)
