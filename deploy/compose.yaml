@@ -1,4 +1,4 @@
-# Three nodes on one machine, at localhost:8080, 8081 and 8082.  From the project root:
+# Three nodes on one machine, at localhost:8080, 8081 and 8082. From the project root:
 #
 #     openssl rand -hex 32 > deploy/secret && chmod 600 deploy/secret
 #     OWNER=$(id -u) docker compose -f deploy/compose.yaml up --build

@@ -1,4 +1,4 @@
-"""Fixtures for several tests."""
+"""Shared fixtures."""
 
 import contextlib
 import signal
@@ -7,15 +7,15 @@ import pytest
 
 from tests.helpers import DEADLINE_S, Process, run_node, wait_until
 
-if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:  # by nohup; nodes would ignore it, too
+if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:  # under nohup; nodes would inherit this
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 
 @pytest.fixture
 def start_node():
-    """Return a function that starts a node in this process, and returns a client of it.
+    """A factory that takes `Config` fields, starts an in-process node and returns its client.
 
-    Its arguments are fields of Config.  All nodes end with the test.
+    The nodes are stopped at teardown.
     """
     with contextlib.ExitStack() as nodes:
         yield lambda **options: nodes.enter_context(run_node(**options))
@@ -23,13 +23,13 @@ def start_node():
 
 @pytest.fixture
 def node(start_node):
-    """Return a client of a new node that has no peers."""
+    """A client for a new standalone node."""
     return start_node()
 
 
 @pytest.fixture
 def cluster(start_node):
-    """Return clients of three new nodes that know each other."""
+    """Clients for a new three-node cluster in which every node is ready."""
     nodes = [start_node()]
     for _ in range(2):
         nodes.append(start_node(peers=(nodes[-1].address,)))
@@ -40,7 +40,7 @@ def cluster(start_node):
 
 @pytest.fixture
 def start_process():
-    """Return a function that starts a node as a process, with command-line arguments."""
+    """A factory that takes command-line arguments and starts a node in a subprocess."""
     processes = []
 
     def start(*arguments, **options):
@@ -54,20 +54,20 @@ def start_process():
 
 
 @pytest.fixture(autouse=True)
-def requests_wait_longer(monkeypatch):
-    """Let requests such as ?acks=2 wait as long as wait_until(), for slow machines."""
+def long_request_timeout(monkeypatch):
+    """Raise the default timeout of requests such as ?acks=2, so that slow machines pass."""
     monkeypatch.setattr("counter.api.parameters.DEFAULT_TIMEOUT_S", DEADLINE_S)
 
 
 @pytest.fixture(autouse=True)
 def no_discovery_grace(monkeypatch):
-    """Spare each test's first reset or bounded increment the wait for peers to turn up."""
+    """Skip the wait for peers that would delay the first reset or bounded increment."""
     monkeypatch.setattr("counter.cluster.joining.DISCOVERY_GRACE_S", 0.0)
 
 
 @pytest.fixture(autouse=True)
-def no_bug_is_logged(caplog):
-    """Fail a test if a node has logged an exception: it does so only for bugs."""
+def fail_on_logged_exception(caplog):
+    """Fail the test if a node logs a traceback, which always indicates a bug."""
     yield
     exceptions = [record for record in caplog.get_records("call") if record.exc_info]
     assert exceptions == []

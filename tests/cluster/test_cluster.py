@@ -1,4 +1,4 @@
-"""How real nodes find each other, and which nodes belong to one cluster."""
+"""Discovery, joining and peer authentication, with real nodes."""
 
 import logging
 import socket
@@ -14,7 +14,7 @@ from tests.helpers import DEADLINE_S, get_problem, wait_until, write_private
 
 @pytest.fixture
 def write_secrets(tmp_path):
-    """Return a function that writes a file with some secrets, and returns its path."""
+    """A function that writes a secret file and returns its path."""
 
     def write(name, *secrets):
         return write_private(tmp_path / name, "\n".join(secret * 32 for secret in secrets))
@@ -31,10 +31,10 @@ def count_rejections(node):
 
 
 @pytest.mark.parametrize("secret, cluster", [("a", "other"), ("b", "counter")])
-def test_nodes_with_another_cluster_name_or_secret_are_rejected(
+def test_nodes_with_a_different_cluster_name_or_secret_are_rejected(
     start_node, write_secrets, caplog, monkeypatch, secret, cluster
 ):
-    """Both sides log the reason, once."""
+    """Each side logs the reason exactly once."""
     monkeypatch.setattr(internal, "log", ThrottledLog(logging.getLogger(), lambda: 0.0))
     node = start_node(secret_file=write_secrets("a", "a"))
     secret_file = write_secrets("b", secret)
@@ -60,7 +60,7 @@ def test_a_hung_seed_delays_readiness_only_until_the_join_timeout(start_node, ca
 def test_a_version_2_0_node_is_told_to_upgrade(node):
     response = node.post("/internal/gossip", data="{}")
     assert response.status_code == 410
-    assert "2.0 and 2.1" in response.text[:200]  # which is as much as it logs
+    assert "2.0 and 2.1" in response.text[:200]  # 2.0 logs only the first 200 characters
 
 
 def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monkeypatch):
@@ -89,14 +89,14 @@ def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
     assert count_rejections(nodes[0]) == 0
 
 
-def test_keys_work_as_soon_as_all_seeds_have_refused(start_node, monkeypatch):
+def test_keys_work_as_soon_as_all_seeds_refuse_connections(start_node, monkeypatch):
     monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", DEADLINE_S)
     node = start_node(peers=("127.0.0.1:1",))
     assert node.post("/increment", headers={"Idempotency-Key": "a"}).ok
 
 
-def test_nodes_that_disagree_on_the_time_count_neither_windows_nor_keys(start_node, monkeypatch):
-    """With two clocks, nobody knows which of them is wrong."""
+def test_nodes_that_disagree_on_the_time_reject_windows_and_keys(start_node, monkeypatch):
+    """Two clocks that disagree cannot form a majority."""
     monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
     node = start_node()
     wall = time.time
@@ -105,21 +105,21 @@ def test_nodes_that_disagree_on_the_time_count_neither_windows_nor_keys(start_no
         start_node(peers=(node.address,))
     wait_until(lambda: not node.post("/increment/visits@1h").ok)
     assert get_problem(node.post("/increment/visits@1h")) == (503, "time-unknown")
-    refused = node.post("/increment", headers={"Idempotency-Key": "a"})
-    assert get_problem(refused) == (503, "time-unknown")
+    keyed = node.post("/increment", headers={"Idempotency-Key": "a"})
+    assert get_problem(keyed) == (503, "time-unknown")
     assert node.post("/increment").ok
 
 
 def test_a_node_that_listens_on_all_interfaces_learns_its_address(start_node, monkeypatch):
-    """Reaching itself proves nothing: on Debian, the host name resolves to 127.0.1.1."""
-    found = []
-    monkeypatch.setattr(Transport, "resolve", lambda *_: list(found))
+    """It ignores connections to itself, since Debian resolves the hostname to 127.0.1.1."""
+    resolved = []
+    monkeypatch.setattr(Transport, "resolve", lambda *_: list(resolved))
     node = start_node(host="0.0.0.0", peers=("box1:8080",))
     _, _, port = node.address.rpartition(":")
-    found.append(f"127.0.1.1:{port}")
+    resolved.append(f"127.0.1.1:{port}")
     wait_until(lambda: node.get("/readyz").ok)
     assert node.node.membership.own.address == ""
-    found[:] = [f"127.0.0.1:{port}"]
+    resolved[:] = [f"127.0.0.1:{port}"]
     peer = start_node(host="0.0.0.0", peers=("box1:8080",))
     wait_until(lambda: peer.list_active_peers() == {f"127.0.0.1:{port}"})
     assert node.list_active_peers() == {peer.address.replace("0.0.0.0", "127.0.0.1")}

@@ -1,4 +1,4 @@
-"""Which peer messages are accepted, and that accepted ones do no harm."""
+"""Encoding, fuzzing and signing of peer messages."""
 
 import contextlib
 import itertools
@@ -21,12 +21,12 @@ A = "aaaaaaaa-0000-8000"
 B = "bbbbbbbb-0000-8000"
 C = "cccccccc-0000-8000"
 
-# The first ones are never valid. The others are valid in some places.
-STRANGE_VALUES = [None, -1, 2**62, 1.5, 1e400, "x" * 300, "é\n", "\ud800", [[]], "h:99999"]
-STRANGE_VALUES += [True, 0, 5, 2**62 - 1, "", "a", "h:1", "..:1", A, B, C, [], {}, {C: 5}]
+INVALID_VALUES = [None, -1, 2**62, 1.5, 1e400, "x" * 300, "é\n", "\ud800", [[]], "h:99999"]
+PLAUSIBLE_VALUES = [True, 0, 5, 2**62 - 1, "", "a", "h:1", "..:1", A, B, C, [], {}, {C: 5}]
+FUZZ_VALUES = INVALID_VALUES + PLAUSIBLE_VALUES
 
 JSON_VALUES = st.recursive(
-    st.sampled_from(STRANGE_VALUES) | st.integers() | st.floats() | st.text(st.characters()),
+    st.sampled_from(FUZZ_VALUES) | st.integers() | st.floats() | st.text(st.characters()),
     lambda values: st.lists(values) | st.dictionaries(st.text(), values),
     max_leaves=3,
 )
@@ -41,12 +41,30 @@ def make_page():
     send_changes(other, store)
     start = {A: 0, B: 0}
     cancellations, end = store.cancellations_after(0, ALL)
-    return Page(cancellations, store.snapshot(start).page(start, ALL), 0, end, False, [1, 2])
+    return Page(
+        cancellations=cancellations,
+        deltas=store.snapshot(start).page(start, ALL),
+        log_start=0,
+        log_end=end,
+        log_has_more=False,
+        stamps=[1, 2],
+    )
 
 
 PAGE = make_page()
-ACK = Ack({A: 2}, {B: 1}, [C], 0, "digest", 0, Phase.READY)
-MEMBERS = [Member(B, "10.0.0.1:80", 3), Member(C, "[::1]:80", 1, State.DEAD, 9)]
+ACK = Ack(
+    vector={A: 2},
+    partial={B: 1},
+    busy=[C],
+    log_position=0,
+    log_digest="digest",
+    stamp=0,
+    phase=Phase.READY,
+)
+MEMBERS = [
+    Member(B, "10.0.0.1:80", incarnation=3),
+    Member(C, "[::1]:80", incarnation=1, state=State.DEAD, down_s=9),
+]
 REQUESTS = [
     messages.HelloRequest(),
     messages.JoinRequest(MEMBERS, "h1:1"),
@@ -57,7 +75,9 @@ REQUESTS = [
 ]
 RESPONSES = [
     messages.JoinResponse(MEMBERS, NOW, "2.1"),
-    messages.HeartbeatResponse("12", "34", NOW, "2.1"),
+    messages.HeartbeatResponse(
+        members_digest="12", counts_digest="34", wall_time=NOW, version="2.1"
+    ),
     messages.PullResponse(PAGE, ACK, {C: 5}),
 ]
 
@@ -66,7 +86,7 @@ def as_json(message):
     return json.loads(json.dumps(to_json(message)))
 
 
-def vary(value, replacements=STRANGE_VALUES):
+def vary(value, replacements=FUZZ_VALUES):
     """Yield copies of a JSON value, each with one part replaced."""
     yield from replacements
     if isinstance(value, dict):
@@ -83,7 +103,7 @@ def vary(value, replacements=STRANGE_VALUES):
                 yield [*value[:index], variant, *value[index + 1 :]]
 
 
-def accepted_variants(envelope, replacements=STRANGE_VALUES):
+def accepted_variants(envelope, replacements=FUZZ_VALUES):
     for fields in vary(as_json(envelope), replacements):
         with contextlib.suppress(ValueError):
             yield decode(json.dumps(fields).encode(), type(envelope.message))
@@ -99,14 +119,14 @@ def test_a_message_survives_a_round_trip_and_unknown_fields_are_ignored(message)
 
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.sampled_from(REQUESTS + RESPONSES), JSON_VALUES)
-def test_whatever_is_accepted_in_any_field_can_be_forwarded(message, value):
+def test_every_accepted_message_can_be_forwarded(message, value):
     for envelope in accepted_variants(Envelope(A, B, 1, message), [value]):
         assert decode(encode(envelope), type(message)) == envelope
 
 
 @pytest.mark.parametrize("step", [19, pytest.param(1, marks=pytest.mark.heavy)])
 @pytest.mark.parametrize("message", REQUESTS, ids=lambda each: type(each).__name__)
-def test_a_strange_request_from_a_buggy_peer_does_no_harm(message, step):
+def test_a_fuzzed_request_does_not_break_replication(message, step):
     variants = accepted_variants(Envelope(B, A, 1, message))
     contents = [variant.message for variant in variants if variant.message is not None]
     assert contents
@@ -122,8 +142,8 @@ def test_a_strange_request_from_a_buggy_peer_does_no_harm(message, step):
 
 
 @pytest.mark.parametrize("step", [9, pytest.param(1, marks=pytest.mark.heavy)])
-def test_the_next_node_accepts_whatever_a_node_has_merged(step):
-    """Otherwise one strange change would block replication between them forever."""
+def test_every_merged_change_is_accepted_by_peers(step):
+    """Otherwise one malformed change would block replication between them forever."""
     changes = as_json([*PAGE.cancellations, *PAGE.deltas])
     variants = itertools.chain.from_iterable(map(vary, changes))
     for variant in itertools.islice(variants, 0, None, step):

@@ -46,19 +46,23 @@ def transport():
 
 def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_node, monkeypatch):
     pushes, delays = [], []
+    dropped_responses = 4
+    pause = Channel.pause
 
     def drop_first_push_responses(request, body):
         with Client(receiver.address) as client:
             response = client.post(request.path, data=body, headers=dict(request.headers))
         if request.path == "/internal/push":
             pushes.append(body)
-            if len(pushes) <= 4:
+            if len(pushes) <= dropped_responses:
                 return
         head = f"HTTP/1.0 200 OK\r\n{SIGNATURE_HEADER}: {response.headers[SIGNATURE_HEADER]}"
         request.wfile.write(f"{head}\r\n\r\n".encode() + response.content)
 
-    def record_pause(channel, seconds, pause=Channel.pause):
-        if 1 <= len(pushes) <= 4:  # other requests are retried once the proxy has stopped
+    def record_pause(channel, seconds):
+        if (
+            1 <= len(pushes) <= dropped_responses
+        ):  # other requests are retried once the proxy has stopped
             delays.append(seconds)
         pause(channel, seconds)
 
@@ -76,8 +80,10 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
         )
         wait_until(lambda: sender.get("/readyz").ok)
         assert sender.post("/increment?acks=2").json()["acks"] == 2
-    assert pushes == 5 * pushes[:1]
-    assert list(filter(None, delays)) == pytest.approx([0.02, 0.04, 0.08, 0.1], rel=0.25)
+    assert len(pushes) == dropped_responses + 1
+    assert len(set(pushes)) == 1, "a retry must resend the same body"
+    backoffs = [delay for delay in delays if delay > 0]
+    assert backoffs == pytest.approx([0.02, 0.04, 0.08, 0.1], rel=0.25)
     assert receiver.count() == 1
 
 

@@ -116,7 +116,7 @@ def test_loose_permissions_are_rejected_if_fixable(
         assert read_private_file(str(path)) == b"secret"
 
 
-def test_secret_file_holds_one_long_secret_per_line(tmp_path):
+def test_secret_file_contains_one_long_secret_per_line(tmp_path):
     path = tmp_path / "secret"
     path.touch(mode=0o600)
     path.write_text(f"{'1' * 32}\n\n {'2' * 32}\n")

@@ -1,20 +1,20 @@
-"""Simulated clusters count correctly, and fail when a rule is broken."""
+"""Randomized fault schedules, and mutation tests of the simulation itself."""
 
 import pytest
 
-from tests.simulation.mutations import BREAKS, find_failure
+from tests.simulation.mutations import MUTATIONS, find_failure
 from tests.simulation.schedule import Simulation
 
-MORE_SEEDS = [pytest.param(seed, marks=pytest.mark.heavy) for seed in range(5, 100)]
+HEAVY_SEEDS = [pytest.param(seed, marks=pytest.mark.heavy) for seed in range(5, 100)]
 
 
-@pytest.mark.parametrize("seed", [*range(5), *MORE_SEEDS])
+@pytest.mark.parametrize("seed", [*range(5), *HEAVY_SEEDS])
 def test_every_node_shows_what_was_counted(seed):
-    """It does so at any time, and in the end all nodes agree."""
+    """Values match the oracle throughout the run, and all nodes eventually converge."""
     Simulation(seed).run()
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("rule", BREAKS)
-def test_a_broken_rule_is_noticed(rule):
-    assert find_failure(BREAKS[rule]).startswith("seed")
+@pytest.mark.parametrize("rule", MUTATIONS)
+def test_simulation_detects_the_mutation(rule):
+    assert find_failure(MUTATIONS[rule]).startswith("seed")
