@@ -291,3 +291,18 @@ def test_an_unusable_database_is_rejected_with_the_reason(tmp_path, statement, m
         db.executescript(statement)
     with pytest.raises(DataFileError, match=message):
         load(tmp_path / "data")
+
+
+def test_a_symbolic_link_does_not_bypass_the_lock(tmp_path):
+    (tmp_path / "link").symlink_to(tmp_path / "data")
+    with lock_data_file(str(tmp_path / "data")), pytest.raises(DataFileError, match="in use"):
+        lock_data_file(str(tmp_path / "link")).close()
+
+
+def test_nothing_is_reported_as_durable_in_a_deleted_write_ahead_log(tmp_path):
+    store, writer = start_writer(tmp_path / "data")
+    (tmp_path / "data-wal").unlink()
+    was_saved = writer.wait_until_saved(store.increment("visits", 1, NOW).dot, DEADLINE_S)
+    assert not was_saved or (tmp_path / "data-wal").exists()
+    assert writer.stop(DEADLINE_S)
+    assert list_values(load(tmp_path / "data")) == {"visits": 2}

@@ -43,6 +43,7 @@ def test_import_merges_and_is_idempotent(backup, tmp_path):
     ("old", "new", "message"),
     [
         ('{"end": true}\n', "", "truncated"),
+        ('{"end": true}\n', '{"end": true}\n{"format": 2}\n', "separate files"),
         ('"test"', '"other"', "--cluster"),
         ('"format": 2', '"format": null', "format None"),
         ('{"format"', "name,count", "counter import"),
