@@ -18,11 +18,11 @@ import struct
 from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 
-from .changes import Batch, Cancellation, IdempotencyRecord, VersionVector
+from .changes import Cancellation, IdempotencyRecord, VersionVector
 from .containers import HashIndex
 from .errors import KeyReused, StaleSession
 from .identifiers import Replica
-from .windows import listed_name
+from .windows import listed_name, resolve_name
 
 # A record takes a quarter of the memory when serialized. These bytes never leave the process.
 PackedRecord = bytes
@@ -233,9 +233,17 @@ def _overlap(one: IdempotencyRecord, other: IdempotencyRecord) -> bool:
 
 
 def _same_operation(one: IdempotencyRecord, other: IdempotencyRecord) -> bool:
-    return one.is_reset == other.is_reset and _normalize(one.batch) == _normalize(other.batch)
+    """Return whether two records can be attempts of one request, whose order may vary."""
+    if one.is_reset != other.is_reset:
+        return False
+    return sorted(one.batch) == sorted(other.batch) or _as_requested(one) == _as_requested(other)
 
 
-def _normalize(batch: Batch) -> list[tuple[str, int]]:
-    """Discard what may differ in a retry: the order, and the windows that it falls into."""
-    return sorted((listed_name(counter), amount) for counter, amount in batch)
+def _as_requested(record: IdempotencyRecord) -> list[tuple[str, int]]:
+    """Name current windows by their series, because a retry may fall into the next window."""
+    batch = []
+    for counter, amount in record.batch:
+        name = listed_name(counter)
+        is_current = counter == resolve_name(name, record.accepted_at)
+        batch.append((name if is_current else counter, amount))
+    return sorted(batch)

@@ -155,3 +155,13 @@ def test_cancellations_expire_with_their_windows_and_positions_stay_valid():
     assert joiner.values() == {"a": 1}
     digests = [node.cancellation_log()[1] for node in (joiner, store, peer)]
     assert digests[0] == digests[1] != digests[2]
+
+
+def test_one_key_for_events_in_different_windows_is_not_a_retry():
+    store, other = CounterStore(), CounterStore()
+    store.increment("v@1h", 1, NOW, "key", at=NOW - 7200)
+    with pytest.raises(KeyReused):
+        store.increment("v@1h", 1, NOW, "key", at=NOW)
+    other.increment("v@1h", 1, NOW, "key", at=NOW)
+    send_changes(other, store)
+    assert [count for _, count in store.windows("v@1h", 3, NOW)] == [1, 0, 1]
