@@ -263,3 +263,15 @@ def test_a_faulty_peer_can_reset_a_node_at_most_once_a_minute(network):
         ids.add(node.id)
         assert len(ids) == expected
         network.run(40)
+
+
+def test_a_peer_and_its_successor_count_as_one_ack(network):
+    node = network.start("h1:1")
+    network.start("h2:1", ["h1:1"])
+    network.wait_until(network.is_healthy)
+    result = node.store.increment("a", 1, node.now())
+    assert wait_for_acks(node, result, nodes=2) == 2
+    network.cut_links.add(("h1:1", "h2:1"))  # so the crash goes unnoticed for a while
+    network.kill("h2:1")
+    network.start("h2:1", ["h1:1"])
+    assert wait_for_acks(node, result, nodes=3) == 2
