@@ -6,7 +6,8 @@ the monotonic clock, so setting one wall clock changes only one vote.
 
 Even the median can be wrong, for example on a node that boots without a network. That may put
 new increments in the wrong window, but must not destroy old ones. Expiry therefore uses a
-separate horizon, which follows a forward jump only after it has lasted for an hour.
+separate horizon, which follows a forward jump only after it has lasted for an hour. A new
+process inherits the horizon along with its counts, from its data file or its peers.
 """
 
 import logging
@@ -58,7 +59,12 @@ class ClusterClock:
 
     def horizon(self) -> float:
         """Return a Unix time that has certainly passed. It can move backwards."""
-        return self.monotonic() + self._horizon_offset
+        return max(0.0, self.monotonic() + self._horizon_offset)
+
+    def inherit_horizon(self, horizon: float) -> None:
+        """Move the horizon back to that of a peer whose counts this node is taking over."""
+        with self._lock:
+            self._horizon_offset = min(self._horizon_offset, horizon - self.monotonic())
 
     def skew(self, node_id: str) -> float:
         """Return how many seconds a peer's wall clock is ahead of ours, or 0 if unknown."""

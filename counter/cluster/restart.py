@@ -5,6 +5,8 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Any
 
+from counter.crdt.store import CounterStore
+from counter.crdt.windows import is_windowed, start_time
 from counter.protocol.codec import from_json, to_json
 from counter.protocol.messages import MAX_INCARNATION, Member, Seconds, State
 
@@ -46,6 +48,16 @@ class RestartState:
         except ValueError:
             return cls([])
         return replace(state, members=[]) if is_copy else state
+
+    def horizon_for(self, store: CounterStore) -> float:
+        """Return the expiry horizon for the counts that were loaded with this state.
+
+        Imported backups and 2.0 files have no saved horizon. The start of their latest window
+        is then the best evidence of a time that has passed.
+        """
+        if self.horizon < inf:
+            return self.horizon
+        return max(map(start_time, filter(is_windowed, store.values())), default=inf)
 
     def to_metadata(self) -> dict[str, Any]:
         """Return the state in the form that from_metadata() reads."""

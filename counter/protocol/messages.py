@@ -149,6 +149,7 @@ class PushRequest(Request[Ack]):
     """Deliver changes that the receiver has not acknowledged."""
 
     page: Page
+    horizon: Seconds  # the sender's expiry horizon; see cluster/clocks.py
 
 
 @dataclass(frozen=True)
@@ -158,6 +159,7 @@ class PullResponse:
     page: Page
     ack: Ack
     released: dict[Id, Natural]  # a replica for the requester to adopt, with its last sequence
+    horizon: Seconds  # as in PushRequest
 
 
 @dataclass(frozen=True)

@@ -69,7 +69,7 @@ REQUESTS = [
     messages.HelloRequest(),
     messages.JoinRequest(MEMBERS, "h1:1"),
     messages.HeartbeatRequest(),
-    messages.PushRequest(PAGE),
+    messages.PushRequest(PAGE, NOW),
     messages.PullRequest(ACK, wants_replica=True),
     messages.HandoffRequest({C: 5}),
 ]
@@ -78,7 +78,7 @@ RESPONSES = [
     messages.HeartbeatResponse(
         members_digest="12", counts_digest="34", wall_time=NOW, version="2.1"
     ),
-    messages.PullResponse(PAGE, ACK, {C: 5}),
+    messages.PullResponse(PAGE, ACK, {C: 5}, NOW),
 ]
 
 

@@ -127,7 +127,7 @@ MUTATIONS = {
         JOINING, "self.has_heard_clocks = not seeds.names", "self.has_heard_clocks = True"
     ),
     "expiry does not follow a clock jump": Mutation(
-        REPLICATION, "self._clock.horizon()", "self._clock.now()"
+        REPLICATION, "expire(self._clock.horizon()", "expire(self._clock.now()"
     ),
     "the expiry horizon survives a restart": Mutation(
         CLOCKS, "min(self._offset, horizon - monotonic())", "self._offset"

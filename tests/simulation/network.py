@@ -73,7 +73,7 @@ class Node(Process):
         for change in file.changes:
             self.store.merge(change)
         previous = RestartState.from_metadata(file.metadata, is_copy=file.is_copy)
-        self.clock = ClusterClock(lambda: network.now, self.wall, previous.horizon)
+        self.clock = ClusterClock(lambda: network.now, self.wall, previous.horizon_for(self.store))
         seeds, transport = Seeds(config.peers), VirtualTransport(network, address)
         self.rpc = Rpc(new_replica(rng.getrandbits), transport)
         self.readiness = Readiness(seeds, config.join_timeout, self.clock.monotonic)

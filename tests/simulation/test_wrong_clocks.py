@@ -1,0 +1,35 @@
+"""A node that starts with a fast clock must not expire the windows that it receives."""
+
+from tests.simulation.network import EPOCH_S, DataFile
+
+SERIES = "visits@1m"
+DAY_S = 86_400
+
+
+def test_a_node_that_cannot_read_any_other_clock_keeps_pushed_windows(network):
+    network.clock_errors["fast:1"] = DAY_S
+    network.cut_links.add(("fast:1", "good:1"))
+    fast = network.start("fast:1")
+    network.start("good:1", ["fast:1"]).increment(SERIES, 7)
+    network.run(20)
+    assert fast.store.value(SERIES, EPOCH_S) == 7
+
+
+def test_a_new_majority_of_fast_clocks_keeps_pulled_windows(network):
+    network.clock_errors.update({"fast:1": DAY_S, "fast:2": DAY_S})
+    good = network.start("good:1")
+    good.increment(SERIES, 7)
+    good.paused_until = network.now + 2
+    network.start("fast:1", ["good:1"])
+    network.start("fast:2", ["fast:1"])
+    network.run(20)
+    assert [node.store.value(SERIES, EPOCH_S) for node in network.alive()] == [7, 7, 7]
+
+
+def test_a_node_with_a_fast_clock_keeps_the_windows_of_an_imported_backup(network):
+    good = network.start("good:1")
+    good.increment(SERIES, 7)
+    network.clock_errors["fast:1"] = DAY_S
+    fast = network.start("fast:1", file=DataFile(good.store.dump()))
+    network.run(20)
+    assert fast.store.value(SERIES, EPOCH_S) == 7
