@@ -4,7 +4,7 @@ import threading
 import time
 
 from counter.api import parameters
-from counter.api.handlers import JSON, AppContext, Request, json_response
+from counter.api.handlers import JSON, AppContext, Request, json_response, require_current_counts
 from counter.crdt.identifiers import Dot
 from counter.crdt.windows import is_windowed, parse_series
 from counter.dashboard.history import TOTAL
@@ -53,9 +53,7 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
     Raises:
         HttpError: A peer is unreachable, or this node is still joining.
     """
-    if app.readiness.is_joining:
-        detail = "this node has not joined yet, so it does not know all nodes"
-        raise HttpError(503, detail, cause="not-ready")
+    require_current_counts(app, "fresh reads")
     outcome = app.replicator.pull_from_all(timeout_s, ignore_dead=ignore_dead)
     if outcome.dead:
         addresses = ", ".join(outcome.dead[:MAX_ADDRESSES])

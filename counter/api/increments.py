@@ -10,7 +10,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from counter.api import parameters
-from counter.api.handlers import AppContext, Request, json_response
+from counter.api.handlers import (
+    JOIN_WAIT_S,
+    AppContext,
+    Request,
+    json_response,
+    require_current_counts,
+)
 from counter.api.idempotency import parse_key
 from counter.api.parameters import Query
 from counter.api.tokens import FULL_ACCESS
@@ -30,7 +36,6 @@ from counter.crdt.windows import any_windowed, is_windowed, parse_series
 from counter.http.protocol import Headers, HttpError, Response, stopping
 
 MAX_ACKS = 999_999
-JOIN_WAIT_S = 1.0  # a new node needs a moment to hear from its peers
 TIME_UNKNOWN = (
     "keys and windows need the cluster time, but this node has not joined yet or its clock"
     " disagrees with its peers"
@@ -58,7 +63,7 @@ def increment(request: Request) -> Response:
         wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
     if bounds is not NO_BOUNDS:
-        _require_current_counts(app)
+        require_current_counts(app, "min, max and resets")
 
     now = at = app.now()
     if "at" in request.query:
@@ -99,7 +104,7 @@ def reset(request: Request) -> Response:
     value = parameters.parse_amount(body, request.query, "to", default=0, allow_zero=True)
     wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
-    _require_current_counts(app)
+    require_current_counts(app, "min, max and resets")
 
     result = app.store.reset(name, value, app.now(), key)
     return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
@@ -175,15 +180,6 @@ def _require_cluster_time(app: AppContext) -> None:
 
     if not app.waiters.wait(knows_time, JOIN_WAIT_S):
         raise HttpError(503, TIME_UNKNOWN, cause="time-unknown")
-
-
-def _require_current_counts(app: AppContext) -> None:
-    """Wait briefly for the node to catch up, for a write that depends on the current value."""
-    if grace_s := app.readiness.remaining_grace_s():
-        app.waiters.wait(lambda: app.readiness.is_joining, grace_s)
-    if not app.waiters.wait(lambda: not app.readiness.is_joining, JOIN_WAIT_S):
-        detail = "min, max and resets need current counts, but this node is still joining"
-        raise HttpError(503, detail, (("Retry-After", "1"),), cause="not-ready")
 
 
 def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:

@@ -152,6 +152,7 @@ class SyncState:
         self.needs_pull = True
         self.pull_goal: PullGoal | None = None  # set while a pull is incomplete
         self.pulled_at = -inf  # this node has everything that the peer had at that time
+        self.awaits_seeds = False  # so the peer may itself be missing the cluster's counts
         self.push_cursor = NO_ACK  # where the next push starts; the first pull sets it
         self._push_goal: VersionVector = {}  # how far pushing has to get
         self.next_push_at = -inf
@@ -272,6 +273,7 @@ class SyncState:
     def advance_pull(self, response: PullResponse, sent_at: float) -> bool:
         """Account for a pulled page after applying it. Return whether the pull is complete."""
         ours, theirs = self._store.vector(), response.ack.vector
+        self.awaits_seeds = response.awaits_seeds
         goal = self.pull_goal or PullGoal(theirs, sent_at)
         if not covers(theirs, self.push_cursor.vector):
             # The peer has less than before, so its VM was restored from a snapshot.

@@ -160,6 +160,7 @@ class PullResponse:
     ack: Ack
     released: dict[Id, Natural]  # a replica for the requester to adopt, with its last sequence
     horizon: Seconds  # as in PushRequest
+    awaits_seeds: bool  # the node is joining and has not reached all of its own seeds
 
 
 @dataclass(frozen=True)

@@ -175,3 +175,13 @@ def test_fresh_read_names_the_peers_that_did_not_respond(cluster, monkeypatch):
     problem = node.get("/count?fresh=true&timeout=0").json()
     assert problem["type"] == "/problems/peers-late"
     assert peer.address in problem["detail"]
+
+
+def test_fresh_read_at_a_new_node_without_seeds_waits_to_be_discovered(start_node, monkeypatch):
+    monkeypatch.setattr("counter.cluster.joining.DISCOVERY_GRACE_S", 999)
+    node = start_node()
+    with ThreadPoolExecutor() as pool:
+        read = pool.submit(node.get, "/count?fresh=true")
+        wait_until(lambda: len(node.node.waiters) or read.done())
+        assert not read.done()
+        node.node.waiters.close()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.cluster.joining import STALL_TIMEOUT_S, Readiness, Seeds
+from counter.cluster.joining import STALL_TIMEOUT_S, JoinProgress, Readiness, Seeds
 from counter.protocol.errors import PeerDown, PeerError, PeerRejected
 from counter.protocol.messages import Member
 
@@ -26,7 +26,7 @@ class Joiner:
 
     def is_ready(self, at=1.0, pulled=(), pending=()):
         self.now = at
-        self.readiness.update(members_at(pulled), members_at(pending), len(pulled))
+        self.readiness.update(JoinProgress(members_at(pulled), members_at(pending), len(pulled)))
         return not self.readiness.is_joining
 
 

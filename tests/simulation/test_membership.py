@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from counter.cluster.joining import DISCOVERY_GRACE_S
 from counter.protocol.messages import JoinRequest, Member
 from counter.protocol.rpc import Caller
 from tests.simulation.network import NEVER
@@ -129,3 +130,23 @@ def test_a_partitioned_node_keeps_cluster_time_when_its_clock_jumps(network, tri
     network.clock_errors["h1:1"] = 1e6
     network.run(20)
     assert trio[0].has_correct_time
+
+
+def test_a_seed_that_is_waiting_for_its_own_seed_does_not_make_a_node_ready(network):
+    first = network.start("h1:1")
+    first.increment(amount=100)
+    first.paused_until = network.now + 4
+    later = [network.start(f"h{number}:1", [f"h{number - 1}:1"]) for number in (2, 3, 4)]
+    for node in reversed(later):
+        network.wait_until(node.has_joined)
+        assert node.store.values() == {"a": 100}
+
+
+def test_a_node_without_seeds_is_found_quickly_after_a_long_outage(network):
+    network.start("h1:1")
+    network.start("h2:1", ["h1:1"]).increment()
+    for outage_s in (600, 601, 602):
+        network.wait_until(network.is_healthy)
+        network.shut_down("h1:1")
+        network.run(outage_s)
+        network.wait_until(network.start("h1:1").store.values, timeout_s=DISCOVERY_GRACE_S)
