@@ -204,7 +204,7 @@ def find_failure(mutation: Mutation) -> str:
         ignore = shutil.ignore_patterns("__pycache__")
         for part in ("counter", "tests"):
             shutil.copytree(ROOT / part, Path(directory, part), ignore=ignore)
-        for part in ("peers.py", "replication.py"):
+        for part in ("counter_server.py", "peers.py", "replication.py"):
             shutil.copy(ROOT / part, directory)
         path = Path(directory, mutation.file)
         source = path.read_text(encoding="utf-8")
