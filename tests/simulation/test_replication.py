@@ -1,12 +1,13 @@
 """Replication and shutdown. All durations are virtual, and therefore exact."""
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
 from counter.cluster import sync
 from counter.crdt.store import CounterStore
-from counter.protocol.messages import MAX_MESSAGE_BYTES, HandoffRequest
+from counter.protocol.messages import MAX_MESSAGE_BYTES, HandoffRequest, Member, PullRequest
 from counter.protocol.rpc import Caller
 from tests.helpers import send_changes
 from tests.simulation import internals
@@ -265,13 +266,12 @@ def test_a_faulty_peer_can_reset_a_node_at_most_once_a_minute(network):
         network.run(40)
 
 
-def test_a_peer_and_its_successor_count_as_one_ack(network):
+def test_a_crashed_peer_and_its_successor_count_as_one_ack(network):
     node = network.start("h1:1")
-    network.start("h2:1", ["h1:1"])
-    network.wait_until(network.is_healthy)
     result = node.store.increment("a", 1, node.now())
-    assert wait_for_acks(node, result, nodes=2) == 2
-    network.cut_links.add(("h1:1", "h2:1"))  # so the crash goes unnoticed for a while
-    network.kill("h2:1")
-    network.start("h2:1", ["h1:1"])
-    assert wait_for_acks(node, result, nodes=3) == 2
+    pull = PullRequest(replace(sync.NO_ACK, vector=node.store.vector()), wants_replica=False)
+    node.store.dump()  # an ack for an increment that never left the node would imply a fork
+    for peer_id in ("crashed", "successor"):
+        node.membership.restore([Member(peer_id, "h2:1")])
+        node.replicator.handle_pull(pull, Caller(peer_id, is_retry=False))
+    assert node.replicator.wait_for_acks(result, nodes=2, timeout_s=0) == 2
