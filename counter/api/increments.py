@@ -11,10 +11,10 @@ from dataclasses import dataclass
 
 from counter.api import parameters
 from counter.api.handlers import (
-    JOIN_WAIT_S,
     AppContext,
     Request,
     json_response,
+    require_cluster_time,
     require_current_counts,
 )
 from counter.api.idempotency import parse_key
@@ -36,10 +36,6 @@ from counter.crdt.windows import any_windowed, is_windowed, parse_series
 from counter.http.protocol import Headers, HttpError, Response, stopping
 
 MAX_ACKS = 999_999
-TIME_UNKNOWN = (
-    "keys and windows need the cluster time, but this node has not joined yet or its clock"
-    " disagrees with its peers"
-)
 
 
 @dataclass(frozen=True)
@@ -120,7 +116,7 @@ def show_increment(request: Request) -> Response:
 
 def show_time(request: Request) -> Response:
     """GET /time: return the cluster time, for clients that timestamp their increments."""
-    _require_cluster_time(request.app)
+    require_cluster_time(request.app)
     return json_response({"time": round(request.app.now(), 3)})
 
 
@@ -168,18 +164,10 @@ def _admit_write(request: Request, names: Iterable[str]) -> Key | None:
         request.grant.check_write(names)
     header = request.head.headers.get("idempotency-key")
     if header is not None or any_windowed(names):
-        _require_cluster_time(app)
+        require_cluster_time(app)
     if header is None:
         return None
     return parse_key(header, request.grant, app.now() - app.config.idempotency_window)
-
-
-def _require_cluster_time(app: AppContext) -> None:
-    def knows_time() -> bool:
-        return app.readiness.has_heard_clocks and app.clock.is_known
-
-    if not app.waiters.wait(knows_time, JOIN_WAIT_S):
-        raise HttpError(503, TIME_UNKNOWN, cause="time-unknown")
 
 
 def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:

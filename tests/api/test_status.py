@@ -44,7 +44,7 @@ def test_peers_can_include_a_count(node):
 
 def test_node_is_not_ready_until_its_seed_responds(start_node, monkeypatch):
     """It is still healthy and accepts plain increments."""
-    monkeypatch.setattr("counter.api.increments.JOIN_WAIT_S", 0.0)
+    monkeypatch.setattr("counter.api.handlers.JOIN_WAIT_S", 0.0)
     monkeypatch.setattr("counter.protocol.transport.Transport.resolve", lambda *_: [])
     node = start_node(peers=(CLOSED_PORT,))
     old_key = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
