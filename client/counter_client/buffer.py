@@ -87,6 +87,7 @@ class Batch:
     last_added: float
     amounts: dict[str, int] = field(default_factory=dict)
     key: str | None = None  # set once an attempt may have been counted
+    at: float | None = None  # the Unix time that selects the window
     time_was_rejected: bool = False
 
     def split(self) -> list["Batch"]:
@@ -265,13 +266,14 @@ class Sender:
 
     def _send(self, batch: Batch, ends_at: float) -> list[Batch]:
         """Send a batch and return the batches that replace it. Raise to have it retried."""
-        at = None
-        if batch.is_windowed:
+        if batch.is_windowed and batch.key is None:  # a retry has to repeat the same time
             self._clock.sync(ends_at, force=batch.time_was_rejected)
             # The midpoint stays inside the window even if the offset has shifted slightly.
-            at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
+            batch.at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
         try:
-            self._write(batch.amounts, at=at, key=batch.key, deadline=ends_at - time.monotonic())
+            self._write(
+                batch.amounts, at=batch.at, key=batch.key, deadline=ends_at - time.monotonic()
+            )
         except NotSafeYet as error:
             # Retrying until another node starts would hold up every later batch.
             log.warning("batch is under-replicated: names=%d reason=%s", len(batch.amounts), error)

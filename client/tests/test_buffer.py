@@ -6,9 +6,10 @@ import textwrap
 import threading
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
-from counter_client import Refused, Unreachable
+from counter_client import Buffer, MayHaveCounted, Refused, Unreachable
 from counter_client.testing import FakeCounters
 from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, ID, response
 
@@ -259,3 +260,20 @@ def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch)
     with counters.buffer() as buffer:
         buffer.add("threadless")
     assert counters.count("threadless") == 1
+
+
+def test_a_retry_keeps_its_time_when_the_cluster_clock_moves():
+    """With another time, the same key would be a different request."""
+    clock, times = Mock(offset=0.0, monotonic=time.monotonic), []
+
+    def write(amounts, *, at, key, deadline):
+        times.append(at)
+        clock.offset += 3600
+        if key is None:
+            raise MayHaveCounted("the connection was cut", "key")
+
+    with Buffer(write, clock, interval=0.01, capacity=10, timeout=60) as buffer:
+        buffer.add("visits@1h")
+        assert buffer.flush(60)
+    first, retry = times
+    assert retry == first
