@@ -47,7 +47,7 @@ class ClusterClock:
         self.is_known = wall() > EARLIEST_TIME
         self._offset = wall() - monotonic()
         self._peer_offsets: dict[str, float] = {}  # by node id
-        self._in_doubt: set[str] = set()  # peers that cannot vote until their next reading
+        self._in_doubt: set[str] = set()  # peers that may be another voter's predecessor
         self._was_confirmed = False  # several clocks have agreed on _offset
         self._has_quorum = False
         self._horizon_offset = min(self._offset, horizon - monotonic())
@@ -83,8 +83,8 @@ class ClusterClock:
         offset = wall_time - (sent_at + now) / 2
         with self._lock:
             if node_id not in self._peer_offsets and not agree(offset, self.wall() - now):
-                # A peer with the same error may be this one's crashed predecessor. It has to
-                # respond again before it votes, or one machine could outvote this one.
+                # A peer with the same error may be this one's crashed predecessor. They share
+                # a vote until it responds again, so that one machine cannot outvote this one.
                 readings = self._peer_offsets.items()
                 self._in_doubt |= {id for id, other in readings if agree(offset, other)}
             self._peer_offsets[node_id] = offset
@@ -119,8 +119,7 @@ class ClusterClock:
 
     def _count_votes(self, own: float, dead_count: int) -> None:
         earliest = EARLIEST_TIME - self.monotonic()
-        peers = [offset for id, offset in self._peer_offsets.items() if id not in self._in_doubt]
-        votes = [offset for offset in (own, *peers) if offset > earliest]
+        votes = [offset for offset in (own, *self._peer_votes()) if offset > earliest]
         median = statistics.median_low(votes or [own])
         agreeing = sum(agree(vote, median) for vote in votes)
         self._has_quorum = 2 * agreeing > len(votes) + dead_count
@@ -130,6 +129,14 @@ class ClusterClock:
         self._was_confirmed = agreeing > 1 and self.is_known
         # Measurement noise must not put nodes with identical clocks in different windows.
         self._offset = own if abs(own - median) < READING_ERROR_S else median
+
+    def _peer_votes(self) -> list[float]:
+        readings = self._peer_offsets.items()
+        votes = [offset for id, offset in readings if id not in self._in_doubt]
+        for id, offset in readings:
+            if id in self._in_doubt and not any(agree(offset, vote) for vote in votes):
+                votes.append(offset)
+        return votes
 
     def _advance_horizon(self) -> None:
         is_jump = self._offset - self._horizon_offset > MAX_SKEW_S

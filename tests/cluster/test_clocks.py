@@ -125,3 +125,12 @@ def test_the_horizon_retreats_as_soon_as_a_fast_clock_is_contradicted():
     machine = Machine(error_s=1e6)
     machine.vote(a=0)
     assert machine.clock.horizon() == START
+
+
+def test_a_peer_keeps_its_vote_when_a_newer_one_with_the_same_time_leaves():
+    now = 1.8e9
+    clock = ClusterClock(monotonic=lambda: 0.0, wall=lambda: now + 400)
+    for peer_id in ("older", "newer"):
+        clock.record(peer_id, now, sent_at=0.0)
+    clock.update({"older"}, dead_count=0)
+    assert not clock.is_known
