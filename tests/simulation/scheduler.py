@@ -93,6 +93,7 @@ class Scheduler:
             finally:
                 for task in self._tasks:
                     task.throw()  # suspended greenlets are never garbage collected
+                    vars(task).clear()
 
 
 def reraise(*_: object) -> None:
