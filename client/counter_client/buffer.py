@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from .names import WindowSpec, split_batch, window_spec
 from .node import log
 from .process import ProcessLocal
-from .results import MayHaveCounted, NotSafeYet, Refused
+from .results import MayHaveCounted, Refused
 from .router import ClusterClock
 
 EXIT_TIMEOUT_S = 2.0
@@ -22,7 +22,7 @@ RETRY_DELAY_S = 1.0
 PERMANENT_STATUSES = {400, 403, 409, 413, 422, 507}  # resending the same batch cannot help
 TIME_PROBLEMS = {"/problems/time-in-future", "/problems/window-expired"}
 
-Write = Callable[..., object]  # Counters.increment_many
+Write = Callable[..., object]  # takes amounts, at, key and deadline, like increment_many
 
 
 class Buffer:
@@ -46,7 +46,9 @@ class Buffer:
         Raises:
             TypeError: `amount` is not an integer.
         """
-        self._sender.get().add(str(name), operator.index(amount))
+        # str() would turn a member of a string enum into "Class.MEMBER".
+        name = name if isinstance(name, str) else str(name)
+        self._sender.get().add(name, operator.index(amount))
 
     @property
     def pending(self) -> dict[str, int]:
@@ -270,13 +272,12 @@ class Sender:
             self._clock.sync(ends_at, force=batch.time_was_rejected)
             # The midpoint stays inside the window even if the offset has shifted slightly.
             batch.at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
+        if os.getpid() != self._pid:
+            return []  # the process forked during the sync, and the parent sends this batch
         try:
             self._write(
                 batch.amounts, at=batch.at, key=batch.key, deadline=ends_at - time.monotonic()
             )
-        except NotSafeYet as error:
-            # Retrying until another node starts would hold up every later batch.
-            log.warning("batch is under-replicated: names=%d reason=%s", len(batch.amounts), error)
         except MayHaveCounted as error:
             batch.key = error.key
             raise

@@ -220,7 +220,7 @@ class Counters:
                 increments of any other counter are dropped.
             acks: The number of nodes that should apply each batch.
         """
-        write = partial(self.increment_many, acks=acks)
+        write = partial(self._write_buffered, acks=acks)
         return Buffer(write, self._router.clock, interval, capacity=most, timeout=self._deadline_s)
 
     def count(
@@ -332,6 +332,26 @@ class Counters:
         if key:
             return self._track_write(self._router.call, replace(request, key=key), ends_at)
         return self._track_write(self._router.call_with_new_key, request, ends_at)
+
+    def _write_buffered(
+        self,
+        amounts: Mapping[str, int],
+        *,
+        at: float | None,
+        key: str | None,
+        acks: int,
+        deadline: float,
+    ) -> None:
+        """Write one of a buffer's batches. Insisting on acks would hold up all later ones."""
+        query = {
+            "at": _format_time(at),
+            **self._wait_options(acks, durable=False, deadline=deadline),
+        }
+        body = json.dumps(amounts).encode()
+        request = Request("POST", "/increments", query, body, best_effort=True)
+        response = self._write(request, key, self._ends_at(deadline))
+        if response.outcome is Outcome.NOT_SAFE:
+            log.warning("batch is under-replicated: acks=%d", response.count().acks)
 
     def _write_parts(self, parts: list[Request], key: str, ends_at: float) -> dict[str, Count]:
         """Apply the parts of a batch in order, under the keys KEY, KEY.1, KEY.2 and so on."""

@@ -88,6 +88,7 @@ class Request:
         query: Parameters whose value is None are omitted.
         key: The idempotency key, or "" for none.
         affinity: Requests with the same non-empty affinity prefer the same node.
+        best_effort: Accept a response with too few acks once every node has been tried.
     """
 
     method: str
@@ -96,6 +97,7 @@ class Request:
     body: bytes | None = None
     key: str = ""
     affinity: str = ""
+    best_effort: bool = False
 
     def __post_init__(self) -> None:
         if not HEADER_VALUE.fullmatch(self.key):

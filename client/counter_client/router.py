@@ -132,17 +132,21 @@ class Router:
                 failures.append(response)
                 would_count_twice = response.outcome is Outcome.NOT_SAFE and not request.key
                 if response.outcome is Outcome.REJECTED or would_count_twice:
-                    raise to_error(request, failures)
+                    return settle(request, failures)
                 retry_at[node] = time.monotonic() + response.retry_after
                 self._discover_at = 0.0  # the membership may have changed
 
             now = time.monotonic()
+            # Shorten the last pauses, so that a long one does not forfeit the remaining time.
+            backoff = min(backoff, max(INITIAL_BACKOFF_S, (ends_at - now) / 2))
             earliest_retry_at = min(retry_at.values(), default=0)
             resume_at = max(now + jitter.uniform(0, backoff), earliest_retry_at)
             last_round = failures[-len(nodes) :]
             all_down = all(failure.outcome is Outcome.NOT_SENT for failure in last_round)
-            if resume_at >= ends_at or (all_down and resume_at >= give_up_connecting_at):
-                raise to_error(request, failures)
+            give_up_at = min(ends_at, give_up_connecting_at) if all_down else ends_at
+            was_counted = any(failure.outcome is Outcome.NOT_SAFE for failure in last_round)
+            if resume_at >= give_up_at or (request.best_effort and was_counted):
+                return settle(request, failures)
             time.sleep(resume_at - now)
             backoff = min(2 * backoff, MAX_BACKOFF_S)
 
@@ -239,6 +243,14 @@ class Router:
         """Check that an advertised address leads to the same node from this host."""
         response = node.probe(GET_PEERS, self._attempt_timeout(ends_at))
         return bool(response.json.get("self", {}).get("id") == node.id)
+
+
+def settle(request: Request, failures: Sequence[Response]) -> Response:
+    """End a call that no node fully served: return a response that will do, or else raise."""
+    for response in failures:
+        if request.best_effort and response.outcome is Outcome.NOT_SAFE:
+            return response
+    raise to_error(request, failures)
 
 
 def to_error(request: Request, failures: Sequence[Response]) -> CounterError:

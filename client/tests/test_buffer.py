@@ -1,5 +1,6 @@
 """The buffer counts exactly once across node failures, forks and process exits."""
 
+import enum
 import subprocess
 import sys
 import textwrap
@@ -59,9 +60,9 @@ def test_batch_keeps_its_key_if_it_may_have_counted(script, connect, one_round, 
     assert len(set(node.keys)) == keys
 
 
-def test_under_replicated_batch_is_not_retried(script, connect, one_round, caplog):
+def test_under_replicated_batch_is_not_retried(script, connect, caplog):
     """Retrying until a second node starts would hold up every later batch."""
-    node = script(response(202, {"id": ID, "acks": 1}))
+    node = script(response(202, {"id": ID, "acks": 1, "counts": {"x": 1}}))
     buffer = connect(node).buffer(interval=60, acks=2)
     buffer.add("x")
     assert buffer.close(20)
@@ -277,3 +278,23 @@ def test_a_retry_keeps_its_time_when_the_cluster_clock_moves():
         assert buffer.flush(60)
     first, retry = times
     assert retry == first
+
+
+def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(monkeypatch):
+    """Under gevent, a process can fork while the sender is waiting for the cluster time."""
+    write, clock = Mock(), Mock(offset=0.0, monotonic=time.monotonic)
+    monkeypatch.setattr("counter_client.buffer.os", os := Mock())
+    clock.sync = lambda *_, **__: os.configure_mock(getpid=lambda: "child")
+    with Buffer(write, clock, interval=0.01, capacity=10, timeout=60) as buffer:
+        buffer.add("visits@1h")
+    write.assert_not_called()
+
+
+def test_a_string_enum_names_the_same_counter_as_its_value():
+    class Name(str, enum.Enum):
+        ORDERS = "orders"
+
+    counters = FakeCounters()
+    with counters.buffer() as buffer:
+        buffer.add(Name.ORDERS)
+    assert counters.count("orders") == 1
