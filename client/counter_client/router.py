@@ -210,7 +210,7 @@ class Router:
             # Other threads carry on with the current members. The first time, they must ask
             # too, or they would disagree with other clients about where a counter belongs.
             self._discover_at = now + DISCOVERY_INTERVAL_S
-        ends_at = now + min(self._timeout, (ends_at - now) * DISCOVERY_SHARE)
+        ends_at = now + min(self._timeout / 2, (ends_at - now) * DISCOVERY_SHARE)
         response = source.send(GET_PEERS, self._attempt_timeout(ends_at))
         if response.outcome is Outcome.OK:
             known = self.nodes()
@@ -241,7 +241,8 @@ class Router:
 
     def _verify(self, node: Node, ends_at: float) -> bool:
         """Check that an advertised address leads to the same node from this host."""
-        response = node.probe(GET_PEERS, self._attempt_timeout(ends_at))
+        timeout = (ends_at - time.monotonic()) / 2  # a hung node must leave time for the others
+        response = node.probe(GET_PEERS, timeout)
         return bool(response.json.get("self", {}).get("id") == node.id)
 
 

@@ -338,3 +338,14 @@ def test_advertised_address_that_leads_to_another_cluster_is_ignored(
     with pytest.raises(Unreachable):
         connect(seed, discover=True).increment("stranger")
     assert connect(shared_node).count("stranger") == 0
+
+
+def test_a_hung_member_does_not_keep_others_from_being_discovered(
+    shared_node, script, connect, monkeypatch
+):
+    monkeypatch.setattr("counter_client.router.jitter.shuffle", lambda nodes: None)
+    healthy = connect(shared_node).peers().nodes[shared_node]["self"]
+    hung = {"id": "hung", "address": str(script(HANG)).removeprefix("http://")}
+    members = {"self": {"id": "seed", "address": ""}, "peers": [hung, healthy]}
+    seed = script(response(200, members), CUT)
+    assert connect(seed, discover=True, timeout=8, deadline=12).increment("h").node == shared_node
