@@ -1,5 +1,6 @@
 """Start three nodes, crash one, restart it, and watch the counts converge.
 
+    pip install requests
     python examples/demo.py
 
 The nodes keep nothing on disk, so the restarted one recovers its count from its peers.

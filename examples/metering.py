@@ -1,6 +1,6 @@
 """Meter monthly usage from an RQ job queue whose jobs may run late or twice.
 
-    pip install ./client rq
+    pip install requests ./client rq
     python counter_server.py &
     redis-server --save '' &
     python examples/metering.py
@@ -10,8 +10,9 @@ Set COUNTER_SERVERS and REDIS_URL to use servers other than those on localhost.
 
 import os
 from datetime import datetime, timedelta, timezone
+from uuid import uuid4
 
-from counter_client import Counters, new_key
+from counter_client import Counters
 from redis import Redis
 from rq import Queue, Retry, Worker
 
@@ -26,9 +27,9 @@ def record_usage(event_id: str, customer: str, tokens: int, happened_at: datetim
 def main() -> None:
     now = datetime.now(timezone.utc)
     last_month = now.replace(day=1) - timedelta(days=1)
-    usage = (new_key(), "acme", 1200, now)
-    late_usage = (new_key(), "acme", 900, last_month)
-    refund = (new_key(), "acme", -200, last_month)
+    usage = (str(uuid4()), "acme", 1200, now)
+    late_usage = (str(uuid4()), "acme", 900, last_month)
+    refund = (str(uuid4()), "acme", -200, last_month)
 
     redis = Redis.from_url(os.environ.get("REDIS_URL", "redis://localhost"))
     queue = Queue("metering", connection=redis)

@@ -1,6 +1,6 @@
 """Count page views per day in Flask without slowing down requests.
 
-    pip install ./client flask
+    pip install requests ./client flask
     python counter_server.py &
     flask --app examples/page_views run &
     curl localhost:5000/blog/hello/

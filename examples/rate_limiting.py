@@ -1,6 +1,6 @@
 """Limit each visitor of a FastAPI application to five requests a minute, across all workers.
 
-    pip install './client[limits]' fastapi uvicorn
+    pip install requests './client[limits]' fastapi uvicorn
     python counter_server.py &
     uvicorn --app-dir examples rate_limiting:app --workers 2 &
     curl -i 'localhost:8000/?request=[1-6]'
@@ -27,11 +27,11 @@ async def enforce_limit(request: Request) -> None:
     try:
         if await limiter.hit(LIMIT, visitor):
             return
-        window = await limiter.get_window_stats(LIMIT, visitor)
     except CounterError as error:
         logging.warning("rate limiter unavailable, admitting the request: %s", error)
         return
-    retry_after = max(1, math.ceil(window.reset_time - time.time()))
+    period = LIMIT.get_expiry()  # windows start at multiples of this
+    retry_after = math.ceil(period - time.time() % period)
     raise HTTPException(429, f"limited to {LIMIT}", {"Retry-After": str(retry_after)})
 
 

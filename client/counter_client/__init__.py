@@ -6,8 +6,8 @@
     counters.increment("orders")
     counters.count("orders")
 
-A node that fails to respond may or may not have applied the request. Every write therefore
-carries an idempotency key, which makes it safe to retry at any other node.
+A node that fails to respond may or may not have applied the request. By default, writes
+therefore carry an idempotency key, which makes them safe to retry at any other node.
 
 A call passes through client.py (the API), router.py (failover and discovery), node.py (one
 attempt) and connection.py (deadlines).
@@ -52,6 +52,6 @@ __all__ = [
 
 def main(arguments: list[str] | None = None) -> int:
     """Run the `counter` command and return its exit status."""
-    from .cli.commands import run  # spares applications the import of click
+    from .cli.commands import run  # imported lazily, since only the command needs click
 
     return run(arguments)

@@ -1,8 +1,8 @@
 """Idempotency keys and sessions.
 
 Every node stores an ordinary key for at least an hour. A session is a numbered series of keys
-that occupies a single record, because at the session's home replica each request replaces the
-record of the previous one.
+that occupies a single record. It is bound to one node's replica, called its *home*, where each
+request's record overwrites the previous one.
 
 Sending number N tells the cluster to cancel any lower number that another replica counted. A
 session may therefore advance only if its request was counted at home or not at all. In every
@@ -31,7 +31,8 @@ def new_key(now: float | None = None) -> str:
     now = time.time() if now is None else now
     millis = f"{int(now * 1000):012x}"
     rest = secrets.token_hex(9)
-    return f"{millis[:8]}-{millis[8:]}-7{rest[:3]}-a{rest[3:6]}-{rest[6:]}"
+    version, variant = "7", "a"
+    return f"{millis[:8]}-{millis[8:]}-{version}{rest[:3]}-{variant}{rest[3:6]}-{rest[6:]}"
 
 
 def replica_of(increment_id: str) -> str:
@@ -41,7 +42,13 @@ def replica_of(increment_id: str) -> str:
 
 @dataclass(frozen=True)
 class Session:
-    """A session, positioned at its next request."""
+    """A session, positioned at its next request.
+
+    Attributes:
+        home: The id of the replica that the session is bound to.
+        id: 32 random hex digits.
+        number: The number of the next request.
+    """
 
     home: str
     id: str = field(default_factory=lambda: secrets.token_hex(16))

@@ -23,28 +23,33 @@ CAPACITY_WARNING = 0.8  # fraction of a limit
 @click.pass_obj
 def status(invocation: Invocation, wait: float) -> int:
     """Show the state of every node and any problems."""
-    counters = invocation.connect()
-    ends_at = time.monotonic() + wait
-    shown = None
-    while True:
-        is_last_attempt = time.monotonic() >= ends_at
-        try:
-            lines, problems = inspect_cluster(counters)
-        except Unreachable as error:
-            if is_last_attempt:
-                raise
-            problems = [str(error)]
-        if is_last_attempt or not problems:
-            break
-        if problems[0] != shown and sys.stderr.isatty() and not invocation.quiet:
-            shown = problems[0]
-            click.echo(f"waiting: {shown}", err=True)
-        time.sleep(POLL_INTERVAL_S)
+    show_progress = sys.stderr.isatty() and not invocation.quiet
+    lines, problems = wait_until_healthy(invocation.connect(), wait, show_progress)
     if invocation.json:
         click.echo(json.dumps({"nodes": lines, "problems": problems}))
     else:
         click.echo("\n".join([*lines, *(f"! {problem}" for problem in problems)]))
     return ExitStatus.UNHEALTHY if problems else ExitStatus.OK
+
+
+def wait_until_healthy(
+    counters: Counters, timeout: float, show_progress: bool
+) -> tuple[list[str], list[str]]:
+    """Repeat `inspect_cluster` until it finds no problems or `timeout` seconds have passed."""
+    ends_at = time.monotonic() + timeout
+    shown = None
+    while time.monotonic() < ends_at:
+        try:
+            lines, problems = inspect_cluster(counters)
+        except Unreachable as error:
+            lines, problems = [], [str(error)]
+        if not problems:
+            return lines, problems
+        if show_progress and problems[0] != shown:
+            shown = problems[0]
+            click.echo(f"waiting: {shown}", err=True)
+        time.sleep(POLL_INTERVAL_S)
+    return inspect_cluster(counters)
 
 
 def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
