@@ -61,11 +61,13 @@ class Tokens:
             ValueError: The file is invalid. The previous tokens remain in effect.
         """
         text = read_private_file(self._path).decode(errors="replace")
-        grants = {}
+        grants: dict[str, Grant] = {}
         for number, line in enumerate(text.splitlines(), start=1):
             if line.strip():
-                grant = parse_grant(line.split(), f"{self._path}, line {number}")
-                grants[grant.token_hash] = grant
+                location = f"{self._path}, line {number}"
+                grant = parse_grant(line.split(), location)
+                if grants.setdefault(grant.token_hash, grant) != grant:
+                    raise ValueError(f"{location}: token already listed with other permissions")
         if not grants:
             raise ValueError(f"{self._path} has no tokens; write lines such as: read TOKEN")
         self._grants = grants
@@ -92,16 +94,21 @@ class Tokens:
 
 def parse_grant(words: list[str], location: str) -> Grant:
     """Parse one line of the token file. Raises ValueError, prefixed with `location`."""
-    role = words[0]
-    if (role, len(words)) not in (("read", 2), ("write", 2), ("write", 3)):
-        raise ValueError(f"{location}: expected read TOKEN or write TOKEN [PREFIX]")
-    token = words[1]
-    prefix = "".join(words[2:])
+    prefix = ""
+    match words:
+        case ["read", token]:
+            may_write = False
+        case ["write", token]:
+            may_write = True
+        case ["write", token, prefix]:
+            may_write = True
+        case _:
+            raise ValueError(f"{location}: expected read TOKEN or write TOKEN [PREFIX]")
     if not TOKEN.match(token):
         raise ValueError(
             f"{location}: a token must be 1 to 512 characters from A-Z a-z 0-9 . _ ~ + / -"
         )
-    return Grant(hash_text(token), may_write=role == "write", prefix=prefix)
+    return Grant(hash_text(token), may_write, prefix)
 
 
 def hash_text(text: str) -> str:

@@ -114,3 +114,8 @@ def test_file_that_other_users_can_read_is_rejected(token_file):
     token_file.chmod(0o640)
     with pytest.raises(ValueError, match="accessible to other users"):
         Tokens(str(token_file)).read()
+
+
+def test_a_token_cannot_have_two_sets_of_permissions(tmp_path):
+    with pytest.raises(ValueError, match=r"line 2: .*already listed"):
+        Tokens(write_private(tmp_path / "tokens", "read same\nwrite same\n")).read()
