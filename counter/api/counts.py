@@ -6,7 +6,7 @@ import time
 from counter.api import parameters
 from counter.api.handlers import JSON, AppContext, Request, json_response, require_current_counts
 from counter.crdt.identifiers import Dot
-from counter.crdt.windows import is_windowed, parse_series
+from counter.crdt.windows import end_time, is_windowed, resolve_name
 from counter.dashboard.history import TOTAL
 from counter.http.protocol import HttpError, Response, Stream, stopping
 
@@ -30,11 +30,10 @@ def read_count(request: Request) -> Response:
                 400, "send after or fresh, not both: fresh includes all earlier increments"
             )
         wait_for_increments(app, after, timeout_s)
-    asked = {}
-    if fresh != "false":
-        asked["nodes"] = pull_from_peers(app, timeout_s, ignore_dead=fresh == "active")
-    joining = _joining_flag(app)  # first, since the node may catch up right after the read
-    return json_response(describe_counter(app, name, last) | asked | joining)
+    if fresh == "false":
+        return json_response(describe_counter(app, name, last))
+    nodes = pull_from_peers(app, timeout_s, ignore_dead=fresh == "active")
+    return json_response({**describe_counter(app, name, last), "nodes": nodes})
 
 
 def wait_for_increments(app: AppContext, dots: list[Dot], timeout_s: float) -> None:
@@ -68,7 +67,10 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
 
 
 def _joining_flag(app: AppContext) -> dict[str, object]:
-    """Return the field that marks a read as possibly incomplete, if it applies."""
+    """Return the field that marks a read as possibly incomplete, if it applies.
+
+    Call this before reading, because the node may catch up in between.
+    """
     return {"joining": True} if app.readiness.is_joining else {}
 
 
@@ -81,22 +83,29 @@ def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
 
 def describe_counter(app: AppContext, name: str, last: int | None) -> dict[str, object]:
     """Return a counter's response fields, including its `last` windows if it has any."""
+    joining = _joining_flag(app)
+    if is_windowed(name):
+        return {"name": name, **_describe_windows(app, name, last), **joining}
+    return {"name": name, "count": app.store.value(name, app.now()), **joining}
+
+
+def _describe_windows(app: AppContext, name: str, last: int | None) -> dict[str, object]:
     now = app.now()
-    if not is_windowed(name):
-        return {"name": name, "count": app.store.value(name, now)}
-    windows = []
-    for start_s, value in app.store.windows(name, last or 1, now):
-        start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(start_s))
-        windows.append((start, value))
-    start, count = windows[-1]
-    series = parse_series(name)
-    index = series.index_at(now)
-    window = {"start": start, "seconds": series.start_of(index + 1) - series.start_of(index)}
-    fields: dict[str, object] = {"name": name, "count": count, "window": window}
+    windows = app.store.windows(name, last or 1, now)
+    current_start, current_count = windows[-1]
+    seconds = end_time(resolve_name(name, now)) - current_start
+    fields: dict[str, object] = {
+        "count": current_count,
+        "window": {"start": _format_time(current_start), "seconds": seconds},
+    }
     if last is not None:
         fields["total"] = sum(count for _, count in windows)
-        fields["windows"] = windows
+        fields["windows"] = [(_format_time(start), count) for start, count in windows]
     return fields
+
+
+def _format_time(timestamp: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(timestamp))
 
 
 def list_counts(request: Request) -> Response:
@@ -105,6 +114,7 @@ def list_counts(request: Request) -> Response:
     prefix = parameters.parse_prefix(query)
     limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or 100
     order = parameters.parse_choice(query, "order", ("name", "value"))
+    joining = _joining_flag(app)
     next_name = None
     if order == "value":
         if "start" in query:
@@ -115,7 +125,7 @@ def list_counts(request: Request) -> Response:
         if "start" in query:
             parameters.check_name(start)
         values, next_name = app.store.list_by_name(prefix, start, limit, app.now())
-    return json_response({"counts": values, "next": next_name} | _joining_flag(app))
+    return json_response({"counts": values, "next": next_name, **joining})
 
 
 def read_history(request: Request) -> Response:
@@ -148,7 +158,7 @@ def _events(request: Request) -> Stream:
         while not app.waiters.is_closed and app.tokens.find_grant(request.head.headers):
             # Subscribe before reading the value, or a change between the two would be missed.
             app.store.subscribe(changed.set, name)
-            fields = describe_counter(app, name, last=None) | _joining_flag(app)
+            fields = describe_counter(app, name, last=None)
             event = b""
             if fields != sent_fields:
                 event = f"data: {JSON.encode(fields)}\n\n".encode()

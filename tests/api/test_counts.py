@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from counter.api import counts
+from counter.protocol.messages import Phase
 from tests.helpers import get_problem, run_node, wait_until
 
 MISSING_ID = "11111111-0000-8000-8000-000000000001"
@@ -185,3 +186,14 @@ def test_fresh_read_at_a_new_node_without_seeds_waits_to_be_discovered(start_nod
         wait_until(lambda: len(node.node.waiters) or read.done())
         assert not read.done()
         node.node.waiters.close()
+
+
+def test_a_listing_is_marked_as_joining_if_the_node_catches_up_during_it(node, monkeypatch):
+    def list_and_catch_up(*_):
+        node.node.readiness.phase = Phase.READY
+        return {}, None
+
+    monkeypatch.setattr(node.node.readiness, "update", lambda progress: None)
+    monkeypatch.setattr(node.node.store, "list_by_name", list_and_catch_up)
+    node.node.readiness.phase = Phase.JOINING
+    assert node.get("/counts").json()["joining"]
