@@ -3,11 +3,11 @@
 import re
 
 from counter.api.tokens import Grant
-from counter.crdt.changes import MAX_KEY
+from counter.crdt.changes import MAX_KEY_LENGTH
 from counter.crdt.identifiers import REPLICA, Key, SessionKey
 from counter.http.protocol import HttpError
 
-KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY}}})\1')  # optionally quoted
+KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY_LENGTH}}})\1')  # optionally quoted
 # The prefix is specific enough that a key such as "session:42" remains an ordinary one.
 SESSION_PREFIX = re.compile(r"session:([0-9a-f]{32})/")
 SESSION_KEY = re.compile(

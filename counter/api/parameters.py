@@ -12,12 +12,12 @@ from functools import lru_cache
 from math import inf
 from typing import Any
 
-from counter.crdt.changes import MAX_AMOUNT, MAX_BATCH
+from counter.crdt.changes import MAX_AMOUNT, MAX_BATCH_SIZE
 from counter.crdt.identifiers import Dot, parse_increment_id
 from counter.crdt.store import NO_BOUNDS, Bounds
 from counter.crdt.windows import (
     CONTROL_CHARACTERS,
-    MAX_NAME,
+    MAX_NAME_BYTES,
     expiry_time,
     is_plain_name,
     is_windowed,
@@ -42,7 +42,7 @@ SECONDS = re.compile(r"[0-9]{1,5}(\.[0-9]{1,9})?\Z", re.ASCII)
 UNIX_TIME = re.compile(r"([0-9]{1,19})(?:\.[0-9]{1,9})?")
 # An unescaped "+" in a query string arrives as a space.
 RFC_3339 = re.compile(r"([0-9-]{10}T[0-9:]{8})(?:\.[0-9]{1,9})?(Z|[-+ ][0-9:]{5})")
-PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME}}}")
+PREFIX = re.compile(rf"[^{CONTROL_CHARACTERS}]{{0,{MAX_NAME_BYTES}}}")
 
 
 # Counter names.
@@ -58,7 +58,7 @@ def check_name(name: str) -> None:
             raise HttpError(400, str(error)) from None
     elif not is_plain_name(name):
         detail = (
-            f"a counter name must be 1 to {MAX_NAME} bytes of UTF-8 with no @, no control"
+            f"a counter name must be 1 to {MAX_NAME_BYTES} bytes of UTF-8 with no @, no control"
             " characters, and no path segment that is . or .."
         )
         raise HttpError(400, detail)
@@ -69,7 +69,7 @@ def parse_prefix(query: Query) -> str:
     prefix = query.get("prefix", "")
     if not PREFIX.fullmatch(prefix):
         raise HttpError(
-            400, f"prefix allows up to {MAX_NAME} characters and no control characters"
+            400, f"prefix allows up to {MAX_NAME_BYTES} characters and no control characters"
         )
     return prefix
 
@@ -130,8 +130,10 @@ def check_amount(amount: object, allow_zero: bool = False) -> None:
 def parse_batch(body: bytes) -> dict[str, int]:
     """Return the amounts of a batch as {name: amount}, from a JSON body."""
     amounts = parse_json_object(body)
-    if not 1 <= len(amounts) <= MAX_BATCH:
-        raise HttpError(400, f"a batch must have 1 to {MAX_BATCH:,} names, not {len(amounts):,}")
+    if not 1 <= len(amounts) <= MAX_BATCH_SIZE:
+        raise HttpError(
+            400, f"a batch must have 1 to {MAX_BATCH_SIZE:,} names, not {len(amounts):,}"
+        )
     for name, amount in amounts.items():
         try:
             check_name(name)

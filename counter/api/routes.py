@@ -36,6 +36,7 @@ class Route:
 
 
 WAIT = ("acks", "durable", "timeout")
+UNKNOWN_PATH = "other"  # one metrics label for all of them
 INCREMENT_PATH = "/increments/ID"
 FORGET_PATH = "/peers/ID/forget"
 INTERNAL_PATHS = {*internal.REQUEST_TYPES, internal.OBSOLETE_PATH}
@@ -95,7 +96,7 @@ def handle_request(app: AppContext, head: RequestHead, connection: RequestHandle
 
 
 def _match_path(path: str) -> tuple[str, str]:
-    """Split a path into its key in PATHS (or "other") and the counter name or id in it."""
+    """Split a path into its key in PATHS (or UNKNOWN_PATH) and the counter name or id in it."""
     segment, _, name = path[1:].partition("/")
     if name:
         parent = path[0] + segment
@@ -107,7 +108,9 @@ def _match_path(path: str) -> tuple[str, str]:
             return FORGET_PATH, name.removesuffix("/forget")
     if path == "*":  # OPTIONS * asks about the server as a whole
         path = "/"
-    return path if path in PATHS else "other", DEFAULT_NAME
+    if path not in PATHS:
+        path = UNKNOWN_PATH
+    return path, DEFAULT_NAME
 
 
 def _dispatch(
@@ -116,8 +119,10 @@ def _dispatch(
     """Authenticate and validate a request, and only then read its body and handle it."""
     if connection.slot.is_overflow and path not in ESSENTIAL_PATHS:
         raise overloaded()
+    # A client names the node that it discovered, in case another one has taken its address.
     if "counter-node" in head.headers and head.headers["counter-node"] != app.membership.own.id:
         raise HttpError(503, "a different node now has this address", cause="wrong-node")
+
     grant = FULL_ACCESS
     if app.config.token_file and path not in PATHS_WITHOUT_TOKEN and head.method != "OPTIONS":
         grant = app.tokens.require_grant(head.headers)
@@ -127,6 +132,7 @@ def _dispatch(
         return _handle_unrouted(head.method, path)
     if path in INTERNAL_PATHS:
         internal.authenticate_peer(app, head, connection)
+
     query = parse_query(head.query, route.parameters) if head.query else {}
     name = percent_decode(name)
     check_name(name)

@@ -93,4 +93,4 @@ def _unpack(packed: bytes) -> Cancellation:
 
 
 def _hash(cancellation: Cancellation) -> int:
-    return int.from_bytes(hashlib.sha256(cancellation.name.encode()).digest()[:8], "big")
+    return int.from_bytes(hashlib.sha256(cancellation.storage_key.encode()).digest()[:8], "big")

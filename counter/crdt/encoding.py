@@ -10,8 +10,8 @@ from typing import Any
 
 from .changes import (
     MAX_AMOUNT,
-    MAX_BATCH,
-    MAX_KEY,
+    MAX_BATCH_SIZE,
+    MAX_KEY_LENGTH,
     Batch,
     Cancellation,
     Change,
@@ -82,7 +82,7 @@ def _record(replica: Replica, fields: Any) -> IdempotencyRecord:
     owner, sequence, key, accepted_at, expires_at, batch, is_reset, number = record
     if owner != replica:
         raise ValueError("an idempotency record belongs to another replica")
-    if not (key.isascii() and key.isprintable() and 0 < len(key) <= MAX_KEY):
+    if not (key.isascii() and key.isprintable() and 0 < len(key) <= MAX_KEY_LENGTH):
         raise ValueError("malformed idempotency key")
     number = _integer(number, 0, MAX_SEQUENCE)
     if record.is_in_session and not SESSION.fullmatch(key):
@@ -104,7 +104,7 @@ def _reset(sequence: Any, baselines: Any, value: Any = 0) -> Reset:
 
 
 def _batch(pairs: Any, last_sequence: int) -> Batch:
-    if not 1 <= len(pairs) <= min(last_sequence, MAX_BATCH):
+    if not 1 <= len(pairs) <= min(last_sequence, MAX_BATCH_SIZE):
         raise ValueError("a batch is empty or too large")
     return tuple(
         (_name(name), _integer(amount, -MAX_AMOUNT, MAX_AMOUNT)) for name, amount in pairs

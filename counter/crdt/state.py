@@ -332,7 +332,7 @@ class State:
         windows = set(self.counters.expire_windows(horizon, limit))
         if not windows:
             expired = self.cancellations.expire(horizon, limit)
-            return [Removal(None, Kind.CANCELLATION, each.name) for each in expired]
+            return [Removal(None, Kind.CANCELLATION, each.storage_key) for each in expired]
         removals = []
         for replica, state in self._replicas.items():
             for name in state.entries.keys() & windows:
@@ -350,7 +350,7 @@ class State:
     def expire_records(self, horizon: float, acked: VersionVector, limit: int) -> list[Removal]:
         """Remove up to `limit` records in `acked` that expired before `horizon`."""
         expired = self.records.expire(horizon, acked, limit)
-        return [Removal(record.replica, Kind.RECORD, record.name) for record in expired]
+        return [Removal(record.replica, Kind.RECORD, record.storage_key) for record in expired]
 
 
 def _total_since(baseline: Entry, entry: Entry) -> int:

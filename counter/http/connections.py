@@ -56,6 +56,10 @@ class Connection:
         self.is_streaming = False
         self.interruption: HttpError | None = None
 
+    def enter(self, phase: Phase) -> None:
+        """Start a phase, and with it that phase's timeout."""
+        self.state = (phase, monotonic())
+
     def interrupt(self, reason: HttpError) -> None:
         """Unblock the connection's thread. It can still respond unless its write is stuck."""
         self.interruption = reason

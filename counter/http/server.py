@@ -36,6 +36,7 @@ throttled_log = ThrottledLog(log, monotonic)
 
 DEADLINE_CHECK_INTERVAL_S = 0.5
 SLOW_ACCEPT_S = 0.001  # several times what an accept takes without contention
+ACCEPTS_PER_YIELD = 10  # busy connections pause for as long as this many slow accepts take
 MAX_YIELD_S = 0.1
 LINGER_S = 1.0
 SHORTAGE_PAUSE_S = 0.002  # lets an evicted connection release its thread and descriptor
@@ -146,12 +147,22 @@ class Server(ThreadingHTTPServer):
         if now - self.last_tick >= DEADLINE_CHECK_INTERVAL_S:
             self.last_tick = now
             self.connections.expire(now)
-        # This thread competes for the GIL with every busy connection. When it falls behind,
-        # make them yield, or a health check could sit in the backlog for seconds.
         if self._accepted_at is not None:
-            elapsed_s, self._accepted_at = now - self._accepted_at, None
+            elapsed_s = now - self._accepted_at
+            self._accepted_at = None
             if elapsed_s > SLOW_ACCEPT_S and is_readable(self.socket):
-                self.yield_until = max(self.yield_until, now + min(10 * elapsed_s, MAX_YIELD_S))
+                pause_s = min(ACCEPTS_PER_YIELD * elapsed_s, MAX_YIELD_S)
+                self.yield_until = max(self.yield_until, now + pause_s)
+
+    def yield_to_accept(self) -> None:
+        """Pause a connection between requests while the accept thread has a backlog.
+
+        That thread competes for the GIL with every busy connection, so without this a health
+        check could wait for seconds.
+        """
+        pause_s = self.yield_until - monotonic()
+        if pause_s > 0:
+            sleep(pause_s)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Log bugs only. The base class prints a traceback whenever a client disconnects."""
@@ -174,6 +185,8 @@ class RequestHandler(BaseHTTPRequestHandler):
     server: Server
     rfile: BufferedReader
     raw_requestline: bytes
+    _head: RequestHead  # of the current request
+    _has_unread_body: bool
 
     def setup(self) -> None:
         """Wrap the socket for TLS, leaving the handshake to handle()."""
@@ -217,7 +230,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         if line == b"\r\n":  # some clients send one after a body (RFC 9112 section 2.2)
             self.close_connection = self.slot.interruption is not None
             return False
-        self.slot.state = (Phase.READING, monotonic())
+        self.slot.enter(Phase.READING)
         try:
             head = self._head = read_head(line, self.rfile)
         except HttpError as error:
@@ -238,13 +251,14 @@ class RequestHandler(BaseHTTPRequestHandler):
         try:
             if "expect" in self._head.headers and (length or 0) <= max_bytes:
                 self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            self.slot.state = (Phase.READING, monotonic())
+            self.slot.enter(Phase.READING)
             body = BodyReader(self.rfile, max_bytes).read(length)
         except HttpError as error:
-            raise self.slot.interruption or error from None
+            reason = self.slot.interruption or error
+            raise reason from None
         except OSError:
             raise HttpError(400, "the connection failed during the request") from None
-        self.slot.state = (Phase.HANDLING, monotonic())
+        self.slot.enter(Phase.HANDLING)
         self._has_unread_body = False
         return body
 
@@ -255,7 +269,7 @@ class RequestHandler(BaseHTTPRequestHandler):
     def respond(self) -> None:
         """Pass the current request to the application and send its response."""
         head, slot = self._head, self.slot
-        slot.state = (Phase.HANDLING, monotonic())
+        slot.enter(Phase.HANDLING)
         response = self.server.application(head, self)
         if (
             not head.keep_alive
@@ -270,10 +284,8 @@ class RequestHandler(BaseHTTPRequestHandler):
             response.headers += (("Connection", "keep-alive"),)
         self._send(response)
         self.close_connection = False
-        now = monotonic()
-        slot.state = (Phase.IDLE, now)
-        if now < self.server.yield_until:
-            sleep(self.server.yield_until - now)
+        slot.enter(Phase.IDLE)
+        self.server.yield_to_accept()
 
     do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
 
@@ -298,17 +310,17 @@ class RequestHandler(BaseHTTPRequestHandler):
             self._stream(response.body)
 
     def _stream(self, chunks: Stream) -> None:
-        self.slot.state = (Phase.HANDLING, monotonic())
+        self.slot.enter(Phase.HANDLING)
         with contextlib.closing(chunks):
             for chunk in chunks:
                 if chunk:
                     self._write(chunk)
-                    self.slot.state = (Phase.HANDLING, monotonic())
+                    self.slot.enter(Phase.HANDLING)
                 elif self.slot.is_abandoned():
                     return
 
     def _write(self, data: bytes) -> None:
-        self.slot.state = (Phase.WRITING, monotonic())
+        self.slot.enter(Phase.WRITING)
         self.connection.sendall(data)
 
     def _send_and_close(self, response: Response) -> None:
@@ -317,7 +329,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         self._send(response)
         # Closing with unread input resets the connection, which can destroy the response
         # before the client reads it. Discard input for a moment (RFC 9112 section 9.6).
-        self.slot.state = (Phase.IDLE, monotonic())
+        self.slot.enter(Phase.IDLE)
         self.connection.shutdown(socket.SHUT_WR)
         self.connection.settimeout(LINGER_S)
         deadline = monotonic() + LINGER_S

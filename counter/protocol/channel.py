@@ -126,7 +126,8 @@ class Channel:
     def attach(self, sock: socket.socket) -> None:
         """Remember a newly connected socket so that abort() can interrupt it."""
         self._socket = sock
-        self.pause(0)  # abort() may have been called while connecting
+        if self._aborted.is_set():  # abort() was called while connecting
+            raise PeerError("the request was aborted")
 
     def pause(self, seconds: float) -> None:
         """Sleep, but raise PeerError as soon as the channel is aborted."""

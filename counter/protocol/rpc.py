@@ -52,7 +52,9 @@ class Rpc:
 
     def identify(self, address: str, policy: RetryPolicy) -> str:
         """Return the id of the node at an address, or raise PeerError."""
-        hello = Envelope(self.node_id, "", self._next_number(), HelloRequest())
+        hello = Envelope(
+            self.node_id, receiver="", number=self._next_number(), message=HelloRequest()
+        )
         return self._transport.send(address, hello, policy).sender
 
     def call(
@@ -75,26 +77,31 @@ class Rpc:
             if response.message is not None:
                 return cast(ResponseT, response.message)
             highest_seen = min(response.number, MAX_NUMBER)
-        raise PeerError("the peer considers the request stale")
+        raise PeerError("the peer declined the request")
 
     def dispatch(self, request: Envelope) -> Envelope:
         """Handle an authenticated request, or raise ValueError if it is invalid."""
         if request.message is None:
             raise ValueError("the request contains no message")
         if isinstance(request.message, HelloRequest):
-            return Envelope(self.node_id, "", 0, Empty())
+            return self._respond(Empty())
         if request.receiver != self.node_id:
-            return Envelope(self.node_id, "", 0, None)
+            return self._decline()
         highest_seen = self._track(request)
         if request.number < highest_seen:
-            return Envelope(self.node_id, "", highest_seen, None)
+            return self._decline(highest_seen)
         handler = self._handlers[type(request.message)]
         caller = Caller(request.sender, is_retry=request.number == highest_seen)
         try:
-            response = handler(request.message, caller)
-        except PeerError:  # the handler cannot serve this caller, whose call will fail
-            response = None
-        return Envelope(self.node_id, "", request.number, response)
+            return self._respond(handler(request.message, caller), request.number)
+        except PeerError:  # the handler cannot serve this caller
+            return self._decline(request.number)
+
+    def _respond(self, message: object, highest_seen: int = 0) -> Envelope:
+        return Envelope(self.node_id, receiver="", number=highest_seen, message=message)
+
+    def _decline(self, highest_seen: int = 0) -> Envelope:
+        return self._respond(message=None, highest_seen=highest_seen)
 
     def _next_number(self, above: int = 0) -> int:
         with self._lock:
