@@ -1,10 +1,10 @@
 """Samples counter values for the dashboard's charts."""
 
 from array import array
-from collections import deque
 from collections.abc import Sequence
 
 from counter.cluster.joining import Readiness
+from counter.crdt.changes import VersionVector
 from counter.crdt.store import CounterStore
 from counter.crdt.windows import is_windowed
 from counter.runtime.config import Clock
@@ -26,7 +26,8 @@ class History:
         self._readiness = readiness
         self._step = 0  # the time of the latest sample, in units of STEP_S
         self._values: dict[str, int] = {}  # every counter's value at that time
-        self._store_version: object = None
+        self._vector: VersionVector = {}  # together with _sizes, reveals whether anything changed
+        self._sizes: dict[str, int] = {}
 
     def values(self, name: str) -> tuple[int, ...]:
         """Return a counter's samples, oldest first, or none if it has not changed recently."""
@@ -52,17 +53,18 @@ class History:
         }
 
     def _refresh_values(self) -> list[tuple[str, int]]:
-        """Reread the store. Returns (name, old value) for up to MAX_COUNTERS changes."""
-        version = (self._store.vector(), self._store.sizes())
-        if version == self._store_version:
+        """Reread the store. Returns (name, old value) for the most recent changes."""
+        vector, sizes = self._store.vector(), self._store.sizes()
+        if (vector, sizes) == (self._vector, self._sizes):
             return []
-        self._store_version = version
+        written = self._store.recently_written(self._vector, MAX_COUNTERS)
+        self._vector, self._sizes = vector, sizes
         # Scanning a copy lets increments continue in the meantime.
         new = self._store.values()
         new[TOTAL] = sum(value for name, value in new.items() if not is_windowed(name))
         old, self._values = self._values or new, new
-        changed = (name for name, value in new.items() if value != old.get(name, 0))
-        return [(name, old.get(name, 0)) for name in deque(changed, maxlen=MAX_COUNTERS)]
+        previous = {name: old.get(name, 0) for name in (*written, TOTAL) if name in new}
+        return [(name, value) for name, value in previous.items() if value != new[name]]
 
 
 def _compact(values: list[int]) -> Sequence[int]:
