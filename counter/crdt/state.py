@@ -97,6 +97,11 @@ class State:
         """Return the value of a counter or window, or 0 if it does not exist."""
         return self.counters.values.get(counter, 0)
 
+    def values_of(self, counters: Iterable[str]) -> list[int]:
+        """Return the values of several counters or windows, with 0 for missing ones."""
+        values = self.counters.values
+        return [values.get(counter, 0) for counter in counters]
+
     def has_applied(self, dot: Dot) -> bool:
         """Return whether the version vector includes an increment."""
         replica, sequence = dot
