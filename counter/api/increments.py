@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from counter.api import parameters
 from counter.api.handlers import (
+    JSON,
     AppContext,
     Request,
     json_response,
@@ -74,7 +75,7 @@ def increment(request: Request) -> Response:
         detail = "the new count would be below min or above max"
         headers = _retry_after(name, at, now)
         raise HttpError(409, detail, headers, cause="out-of-bounds", count=error.value) from None
-    return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
+    return _acknowledge(app, result, wait, _format_count(name, result))
 
 
 def increment_many(request: Request) -> Response:
@@ -88,7 +89,7 @@ def increment_many(request: Request) -> Response:
     if "at" in request.query:
         at = parameters.parse_event_time(request.query["at"], amounts, now)
     result = app.store.increment_many(amounts, now, key, at=at)
-    return _acknowledge(app, result, wait, {"counts": result.values})
+    return _acknowledge(app, result, wait, f'"counts": {JSON.encode(result.values)}')
 
 
 def reset(request: Request) -> Response:
@@ -103,7 +104,7 @@ def reset(request: Request) -> Response:
     require_current_counts(app, "min, max and resets")
 
     result = app.store.reset(name, value, app.now(), key)
-    return _acknowledge(app, result, wait, {"name": name, "count": result.values[name]})
+    return _acknowledge(app, result, wait, _format_count(name, result))
 
 
 def show_increment(request: Request) -> Response:
@@ -181,30 +182,46 @@ def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:
     return WaitOptions(acks, durable, timeout_s)
 
 
+def _format_count(name: str, result: IncrementResult) -> str:
+    return f'"name": {JSON.encode(name)}, "count": {result.values[name]}'
+
+
 def _acknowledge(
-    app: AppContext,
-    result: IncrementResult,
-    wait: WaitOptions | None,
-    counts: dict[str, object],
+    app: AppContext, result: IncrementResult, wait: WaitOptions | None, members: str
 ) -> Response:
-    """Start replicating a write, wait for the disk and peers if asked to, and respond."""
+    """Start replicating a write, wait for the disk and peers if asked to, and respond.
+
+    `members` is the JSON text of the new counts. The body is assembled from strings because
+    setting up an encoder for a whole object costs more than the increment itself.
+    """
     app.replicator.push_soon()
-    fields = {"id": format_increment_id(result.dot), **counts}
     status = 200
     if wait is not None:
-        deadline = time.monotonic() + wait.timeout_s
-        if wait.durable and app.writer is not None:
-            fields["durable"] = app.writer.wait_until_saved(result.dot, wait.timeout_s)
-            if not fields["durable"]:
-                status = 202
-        if wait.acks is not None:
-            remaining_s = max(0.0, deadline - time.monotonic())
-            acks = app.replicator.wait_for_acks(result, wait.acks, remaining_s)
-            if acks == 0:
-                detail = "this node was restored from a snapshot and has discarded the write"
-                raise HttpError(503, detail, cause="node-restored")
-            fields["acks"] = acks
-            if acks < wait.acks:
-                status = 202
+        status, outcome = _wait_until_safe(app, result, wait)
+        for field, value in outcome.items():
+            members += f', "{field}": {JSON.encode(value)}'
+    body = f'{{"id": "{format_increment_id(result.dot)}", {members}}}\n'
     headers = (("Idempotent-Replayed", "true"),) if result.is_replay else ()
-    return json_response(fields, status, headers)
+    return Response(status, body.encode(), headers)
+
+
+def _wait_until_safe(
+    app: AppContext, result: IncrementResult, wait: WaitOptions
+) -> tuple[int, dict[str, object]]:
+    """Return the response's status, and its "durable" and "acks" fields if requested."""
+    deadline = time.monotonic() + wait.timeout_s
+    status = 200
+    outcome: dict[str, object] = {}
+    if wait.durable and app.writer is not None:
+        outcome["durable"] = app.writer.wait_until_saved(result.dot, wait.timeout_s)
+        if not outcome["durable"]:
+            status = 202
+    if wait.acks is not None:
+        remaining_s = max(0.0, deadline - time.monotonic())
+        outcome["acks"] = acks = app.replicator.wait_for_acks(result, wait.acks, remaining_s)
+        if acks == 0:
+            detail = "this node was restored from a snapshot and has discarded the write"
+            raise HttpError(503, detail, cause="node-restored")
+        if acks < wait.acks:
+            status = 202
+    return status, outcome

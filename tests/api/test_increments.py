@@ -209,3 +209,7 @@ def test_a_write_that_a_restored_node_discards_is_reported_as_failed(node, monke
     monkeypatch.setattr(node.node.replicator, "wait_for_acks", lambda *_: 0)
     response = node.post("/increment?acks=2")
     assert (response.status_code, response.json()["type"]) == (503, "/problems/node-restored")
+
+
+def test_a_name_is_escaped_in_the_response(node):
+    assert node.post("/increment/%22%5C%C3%BC").json()["name"] == '"\\ü'
