@@ -9,6 +9,7 @@ from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
 
+FIRST_SYNC_WAIT_S = 0.1
 OPENAPI_FILE = Path(__file__).with_name("openapi.json")
 OPENAPI = OPENAPI_FILE.read_text(encoding="utf-8").replace("VERSION", __version__)
 INDEX = f"""\
@@ -42,7 +43,11 @@ def show_peers(request: Request) -> Response:
         "may_write": request.grant.may_write and not app.config.read_only_page,
         "data": data,
     }
-    peers = [describe_peer(app, peer) for peer in app.membership.known()]
+    known = app.membership.known()
+    if known:
+        # Scripts start writing once the peers are listed, so let a quick first sync finish.
+        app.waiters.wait(lambda: not app.readiness.is_joining, FIRST_SYNC_WAIT_S)
+    peers = [describe_peer(app, peer) for peer in known]
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
         check_name(query["count"])

@@ -3,6 +3,8 @@
 import base64
 import hashlib
 import re
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -123,3 +125,16 @@ def test_check_waits_until_a_node_is_ready(start_node, capsys):
     node = start_node(peers=(CLOSED_PORT,), join_timeout=0.5)
     run_check([f"--port={node.node.server.port}", "--wait=60"])
     assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'
+
+
+def test_listing_peers_waits_briefly_for_the_first_sync(node, start_node, monkeypatch):
+    monkeypatch.setattr("counter.api.status.FIRST_SYNC_WAIT_S", 999)
+    with ThreadPoolExecutor() as pool:
+        with mock.patch("replication.Replicator.sync"):
+            joiner = start_node(peers=(node.address,), join_timeout=999)
+        wait_until(joiner.node.membership.known)
+        listing = pool.submit(joiner.get, "/peers")
+        wait_until(lambda: len(joiner.node.waiters) or listing.done())
+        assert not listing.done()
+        joiner.node.replicator.sync(node.node.membership.own.id)
+        assert len(listing.result().json()["peers"]) == 1
