@@ -52,7 +52,7 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
     Raises:
         HttpError: A peer is unreachable, or this node is still joining.
     """
-    require_current_counts(app, "fresh reads")
+    require_current_counts(app, "fresh reads", wait=False)  # it would overrun the timeout
     outcome = app.replicator.pull_from_all(timeout_s, ignore_dead=ignore_dead)
     if outcome.dead:
         addresses = ", ".join(outcome.dead[:MAX_ADDRESSES])

@@ -9,7 +9,7 @@ from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
 
-FIRST_SYNC_WAIT_S = 0.1
+FIRST_SYNC_WAIT_S = 0.1  # from the moment that a peer appears
 OPENAPI_FILE = Path(__file__).with_name("openapi.json")
 OPENAPI = OPENAPI_FILE.read_text(encoding="utf-8").replace("VERSION", __version__)
 INDEX = f"""\
@@ -46,7 +46,8 @@ def show_peers(request: Request) -> Response:
     known = app.membership.known()
     if known:
         # Scripts start writing once the peers are listed, so let a quick first sync finish.
-        app.waiters.wait(lambda: not app.readiness.is_joining, FIRST_SYNC_WAIT_S)
+        elapsed_s = app.clock.monotonic() - max(peer.state_since for peer in known)
+        app.waiters.wait(lambda: not app.readiness.is_joining, FIRST_SYNC_WAIT_S - elapsed_s)
     peers = [describe_peer(app, peer) for peer in known]
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
