@@ -57,10 +57,11 @@ class History:
         vector, sizes = self._store.vector(), self._store.sizes()
         if (vector, sizes) == (self._vector, self._sizes):
             return []
-        written = self._store.recently_written(self._vector, MAX_COUNTERS)
-        self._vector, self._sizes = vector, sizes
         # Scanning a copy lets increments continue in the meantime.
         new = self._store.values()
+        # After the copy, so that it names every write that the copy includes.
+        written = self._store.recently_written(self._vector, MAX_COUNTERS)
+        self._vector, self._sizes = vector, sizes
         new[TOTAL] = sum(value for name, value in new.items() if not is_windowed(name))
         old, self._values = self._values or new, new
         previous = {name: old.get(name, 0) for name in (*written, TOTAL) if name in new}

@@ -52,6 +52,17 @@ def test_values_beyond_64_bits_stay_exact(recording):
     assert recording.history.values("visits") == (0, 2**64 + 1)
 
 
+def test_a_write_during_a_sweep_is_not_missed(recording, monkeypatch):
+    def write_and_copy():
+        monkeypatch.undo()
+        recording.store.increment("late", 5, recording.now)
+        return recording.store.values()
+
+    monkeypatch.setattr(recording.store, "values", write_and_copy)
+    recording.count(visits=1)
+    assert recording.history.values("late") == (0, 5)
+
+
 def test_repeated_sweeps_add_one_sample(recording):
     recording.count(visits=1)
     recording.store.increment("visits", 1, recording.now)
