@@ -132,7 +132,7 @@ class Router:
                 failures.append(response)
                 would_count_twice = response.outcome is Outcome.NOT_SAFE and not request.key
                 if response.outcome is Outcome.REJECTED or would_count_twice:
-                    return settle(request, failures)
+                    return accept_or_raise(request, failures)
                 retry_at[node] = time.monotonic() + response.retry_after
                 self._discover_at = 0.0  # the membership may have changed
 
@@ -146,7 +146,7 @@ class Router:
             give_up_at = min(ends_at, give_up_connecting_at) if all_down else ends_at
             was_counted = any(failure.outcome is Outcome.NOT_SAFE for failure in last_round)
             if resume_at >= give_up_at or (request.best_effort and was_counted):
-                return settle(request, failures)
+                return accept_or_raise(request, failures)
             time.sleep(resume_at - now)
             backoff = min(2 * backoff, MAX_BACKOFF_S)
 
@@ -246,7 +246,7 @@ class Router:
         return bool(response.json.get("self", {}).get("id") == node.id)
 
 
-def settle(request: Request, failures: Sequence[Response]) -> Response:
+def accept_or_raise(request: Request, failures: Sequence[Response]) -> Response:
     """End a call that no node fully served: return a response that will do, or else raise."""
     for response in failures:
         if request.best_effort and response.outcome is Outcome.NOT_SAFE:

@@ -187,20 +187,20 @@ def _format_count(name: str, result: IncrementResult) -> str:
 
 
 def _acknowledge(
-    app: AppContext, result: IncrementResult, wait: WaitOptions | None, members: str
+    app: AppContext, result: IncrementResult, wait: WaitOptions | None, fields_json: str
 ) -> Response:
     """Start replicating a write, wait for the disk and peers if asked to, and respond.
 
-    `members` is the JSON text of the new counts. The body is assembled from strings because
-    setting up an encoder for a whole object costs more than the increment itself.
+    `fields_json` holds the new counts, such as `"name": "a", "count": 1`. The body is assembled
+    from strings because setting up an object encoder costs as much as the increment itself.
     """
     app.replicator.push_soon()
     status = 200
     if wait is not None:
         status, outcome = _wait_until_safe(app, result, wait)
         for field, value in outcome.items():
-            members += f', "{field}": {JSON.encode(value)}'
-    body = f'{{"id": "{format_increment_id(result.dot)}", {members}}}\n'
+            fields_json += f', "{field}": {JSON.encode(value)}'
+    body = f'{{"id": "{format_increment_id(result.dot)}", {fields_json}}}\n'
     headers = (("Idempotent-Replayed", "true"),) if result.is_replay else ()
     return Response(status, body.encode(), headers)
 

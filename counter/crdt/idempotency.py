@@ -233,13 +233,15 @@ def _overlap(one: IdempotencyRecord, other: IdempotencyRecord) -> bool:
 
 
 def _same_operation(one: IdempotencyRecord, other: IdempotencyRecord) -> bool:
-    """Return whether two records can be attempts of one request, whose order may vary."""
+    """Return whether two records can be attempts of one request. Batches are unordered."""
     if one.is_reset != other.is_reset:
         return False
-    return sorted(one.batch) == sorted(other.batch) or _as_requested(one) == _as_requested(other)
+    return sorted(one.batch) == sorted(other.batch) or _relative_batch(one) == _relative_batch(
+        other
+    )
 
 
-def _as_requested(record: IdempotencyRecord) -> list[tuple[str, int]]:
+def _relative_batch(record: IdempotencyRecord) -> list[tuple[str, int]]:
     """Name current windows by their series, because a retry may fall into the next window."""
     batch = []
     for counter, amount in record.batch:
