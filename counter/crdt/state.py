@@ -102,6 +102,11 @@ class State:
         values = self.counters.values
         return [values.get(counter, 0) for counter in counters]
 
+    def all_values(self) -> dict[str, int]:
+        """Return a copy of the value of every counter and window that has not been deleted."""
+        self.sweep_deleted()
+        return self.counters.values.copy()
+
     def has_applied(self, dot: Dot) -> bool:
         """Return whether the version vector includes an increment."""
         replica, sequence = dot

@@ -175,7 +175,11 @@ def is_readable(sock: socket.socket) -> bool:
 
 
 def _choose_victim(connections: set[Connection], now: float) -> Connection | None:
-    """Pick the oldest stalled transfer, else the longest wait, else an abandoned stream."""
+    """Choose a connection to evict, or None if all of them are busy.
+
+    Stalled transfers go first, then idle connections, oldest first. Streams are evicted only
+    if their client has disconnected.
+    """
     stalled: dict[Connection, float] = {}
     waiting: dict[Connection, float] = {}
     for connection in connections:
