@@ -140,22 +140,20 @@ class Sender:
         now = self._clock.monotonic()
         spec = window_spec(name)
         window = (spec, spec.start(now + self._clock.offset)) if spec else None
+        is_first_drop = False
         with self._changed:
             batch = self._open.get(window) or Batch(
                 is_windowed=spec is not None, first_added=now, last_added=now
             )
-            if name not in batch.amounts:
-                if self._open_sums >= self._capacity:
-                    self._overflow(amount)
-                    return
+            if name in batch.amounts or self._open_sums < self._capacity:
                 self._open[window] = batch
-                self._open_sums += 1
-                if self._open_sums == 1:
-                    self._changed.notify_all()
-            batch.amounts[name] = batch.amounts.get(name, 0) + amount
-            batch.last_added = now
-            if not self._running:
-                self._start_thread()
+                self._add_to(batch, name, amount, now)
+            else:
+                self.dropped += abs(amount)
+                is_first_drop = not self._overflowing
+                self._overflowing = True
+        if is_first_drop:
+            log.error("buffer is full, dropping new names: capacity=%d", self._capacity)
         if multiprocessing.util.is_exiting():  # too late for the exit hook
             self._close_at_exit()
 
@@ -206,11 +204,15 @@ class Sender:
             self._exit_at = min(self._exit_at, time.monotonic() + EXIT_TIMEOUT_S)
         self.close(self._exit_at - time.monotonic())
 
-    def _overflow(self, amount: int) -> None:
-        self.dropped += abs(amount)
-        if not self._overflowing:
-            self._overflowing = True
-            log.error("buffer is full, dropping new names: capacity=%d", self._capacity)
+    def _add_to(self, batch: Batch, name: str, amount: int, now: float) -> None:
+        if name not in batch.amounts:
+            self._open_sums += 1
+            if self._open_sums == 1:
+                self._changed.notify_all()
+        batch.amounts[name] = batch.amounts.get(name, 0) + amount
+        batch.last_added = now
+        if not self._running:
+            self._start_thread()
 
     def _start_thread(self) -> None:
         # Unlike atexit, this also runs in multiprocessing children, and forks ignore it.
