@@ -13,7 +13,7 @@ from counter.crdt.changes import Delta, VersionVector
 from counter.crdt.identifiers import Replica
 from counter.crdt.snapshot import Snapshot
 from counter.crdt.store import CounterStore
-from counter.protocol.messages import Ack, Page, Phase, PullResponse
+from counter.protocol.messages import NO_BACKLOG, Ack, Backlog, Page, Phase, PullResponse
 
 MAX_PAGE_ITEMS = 1_500  # keeps a page below MAX_MESSAGE_BYTES
 CLAIM_TIMEOUT_S = 5.0
@@ -128,9 +128,10 @@ def is_foreign_stamp(stamp: int, recent: list[int]) -> bool:
 
 @dataclass(frozen=True)
 class PullGoal:
-    """A peer's version vector when a pull started. The pull is complete once we cover it."""
+    """A peer's state when a pull started. The pull is complete once we cover its vector."""
 
     vector: VersionVector
+    backlog: Backlog
     started_at: float
 
 
@@ -152,7 +153,7 @@ class SyncState:
         self.needs_pull = True
         self.pull_goal: PullGoal | None = None  # set while a pull is incomplete
         self.pulled_at = -inf  # this node has everything that the peer had at that time
-        self.awaits_seeds = False  # so the peer may itself be missing the cluster's counts
+        self.backlog = NO_BACKLOG  # what the peer itself was still missing at that time
         self.push_cursor = NO_ACK  # where the next push starts; the first pull sets it
         self._push_goal: VersionVector = {}  # how far pushing has to get
         self.next_push_at = -inf
@@ -176,6 +177,11 @@ class SyncState:
     def has_pulled(self) -> bool:
         """Whether a pull from the peer has ever completed."""
         return self.pulled_at > -inf
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether this is the first sync with the peer, or the first since it became ready."""
+        return not self.has_pulled or (self.phase is Phase.READY and not self.backlog.is_empty)
 
     def plan_push(self, own: VersionVector) -> VersionVector:
         """Return what remains to be pushed, as {replica: sequence to reach}.
@@ -273,14 +279,15 @@ class SyncState:
     def advance_pull(self, response: PullResponse, sent_at: float) -> bool:
         """Account for a pulled page after applying it. Return whether the pull is complete."""
         ours, theirs = self._store.vector(), response.ack.vector
-        self.awaits_seeds = response.awaits_seeds
-        goal = self.pull_goal or PullGoal(theirs, sent_at)
+        latest = PullGoal(theirs, response.backlog, sent_at)
+        goal = self.pull_goal or latest
         if not covers(theirs, self.push_cursor.vector):
             # The peer has less than before, so its VM was restored from a snapshot.
-            goal = PullGoal(theirs, sent_at)
+            goal = latest
             with self._lock:
                 self.acked = theirs
         if covers(ours, goal.vector) and not response.page.log_has_more:
+            self.backlog = goal.backlog  # first, since other threads trust it once has_pulled
             self.pull_goal, self.pulled_at = None, goal.started_at
         else:
             self.pull_goal = goal

@@ -153,6 +153,22 @@ class PushRequest(Request[Ack]):
 
 
 @dataclass(frozen=True)
+class Backlog:
+    """What a node still has to pull before it has the cluster's counts."""
+
+    peers: dict[Id, Address]
+    has_unreached_seeds: bool  # their ids are unknown, so `peers` cannot list them
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the node has caught up."""
+        return not self.peers and not self.has_unreached_seeds
+
+
+NO_BACKLOG = Backlog({}, has_unreached_seeds=False)
+
+
+@dataclass(frozen=True)
 class PullResponse:
     """The next page of changes, and what the responding node has applied itself."""
 
@@ -160,7 +176,7 @@ class PullResponse:
     ack: Ack
     released: dict[Id, Natural]  # a replica for the requester to adopt, with its last sequence
     horizon: Seconds  # as in PushRequest
-    awaits_seeds: bool  # the node is joining and has not reached all of its own seeds
+    backlog: Backlog
 
 
 @dataclass(frozen=True)

@@ -4,9 +4,10 @@ import pytest
 
 from counter.cluster.joining import STALL_TIMEOUT_S, JoinProgress, Readiness, Seeds
 from counter.protocol.errors import PeerDown, PeerError, PeerRejected
-from counter.protocol.messages import Member
+from counter.protocol.messages import NO_BACKLOG, Member
 
 ADDRESSES = ["h1:1", "h2:1"]
+OWN = Member("own id", "own:1")
 
 
 def members_at(addresses):
@@ -26,7 +27,9 @@ class Joiner:
 
     def is_ready(self, at=1.0, pulled=(), pending=()):
         self.now = at
-        self.readiness.update(JoinProgress(members_at(pulled), members_at(pending), len(pulled)))
+        peers = members_at([*pulled, *pending])
+        backlogs = {peer.id: NO_BACKLOG for peer in members_at(pulled)}
+        self.readiness.update(JoinProgress([OWN, *peers], peers, peers, backlogs))
         return not self.readiness.is_joining
 
 

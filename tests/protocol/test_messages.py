@@ -78,7 +78,7 @@ RESPONSES = [
     messages.HeartbeatResponse(
         members_digest="12", counts_digest="34", wall_time=NOW, version="2.1"
     ),
-    messages.PullResponse(PAGE, ACK, {C: 5}, NOW, awaits_seeds=False),
+    messages.PullResponse(PAGE, ACK, {C: 5}, NOW, messages.Backlog({C: "h3:1"}, True)),
 ]
 
 

@@ -12,6 +12,7 @@ from counter.protocol.rpc import Caller
 from tests.helpers import send_changes
 from tests.simulation import internals
 from tests.simulation.network import NEVER, WAIT_TIMEOUT_S
+from tests.simulation.schedule import TOPOLOGIES
 
 
 def count(node, name="a"):
@@ -84,6 +85,67 @@ def test_a_transfer_that_makes_progress_outlasts_the_join_timeout(network, small
     elapsed_s = network.wait_until(newcomer.has_joined, timeout_s=99)
     assert elapsed_s > newcomer.config.join_timeout
     assert network.counts_agree()
+
+
+def start_eight(network, topology, default_seeds=()):
+    """Start eight nodes at once. One that the topology gives no seeds gets `default_seeds`."""
+    nodes = []
+    for index in range(8):
+        seeds = [f"h{other}:1" for other in TOPOLOGIES[topology](index, 8, network.rng)]
+        nodes.append(network.start(f"h{index}:1", seeds or default_seeds))
+    return nodes
+
+
+def wait_until_joined(network, nodes, expected):
+    """Wait for nodes to join, checking that none is ever ready without the expected counts."""
+
+    def have_joined():
+        ready = [node for node in nodes if node.has_joined()]
+        assert [node.address for node in ready if node.store.values() != expected] == []
+        return ready == nodes
+
+    network.wait_until(have_joined, timeout_s=99, step_s=0.01)
+
+
+@pytest.mark.parametrize("fanout", [1, 3, 10])
+@pytest.mark.parametrize("topology", ["chain", "star", "tree"])
+def test_joining_through_a_joining_node_waits_for_counts(network, small_pages, topology, fanout):
+    network.config = replace(network.config, fanout=fanout)
+    network.delay_s = 0.1  # the transfer then outlasts the join timeout
+    source = network.start("source:1")
+    fill(source, 600)
+    nodes = start_eight(network, topology, default_seeds=["source:1"])
+    wait_until_joined(network, nodes, source.store.values())
+
+
+def test_nodes_keep_joining_while_the_only_node_with_counts_hangs(network, small_pages):
+    network.config = replace(network.config, join_timeout=60)
+    source = network.start("h1:1")
+    fill(source, 1000)
+    nodes = [network.start("h2:1", ["h1:1"]), network.start("h3:1", ["h2:1"])]
+    network.run(1)
+    source.paused_until = network.now + 20
+    wait_until_joined(network, nodes, source.store.values())
+
+
+def test_a_node_that_reaches_only_its_seed_catches_up_after_it(network, small_pages):
+    network.delay_s = 0.1
+    network.cut_links |= {("h1:1", "h3:1"), ("h3:1", "h1:1")}
+    source = network.start("h1:1")
+    fill(source, 250)  # one transfer fits in the join timeout, but two in a row do not
+    nodes = [network.start("h2:1", ["h1:1"]), network.start("h3:1", ["h2:1"])]
+    wait_until_joined(network, nodes, source.store.values())
+
+
+@pytest.mark.parametrize("fanout", [1, 10])
+@pytest.mark.parametrize("topology", ["ring", "mesh"])
+def test_nodes_that_seed_each_other_do_not_deadlock(network, topology, fanout, caplog):
+    network.config = replace(network.config, fanout=fanout)
+    nodes = start_eight(network, topology)
+    for node in nodes:
+        node.increment()
+    wait_until_joined(network, nodes, {"a": 8})
+    assert "join timed out" not in caplog.text
 
 
 def test_a_restarted_first_node_is_not_ready_while_it_catches_up(network, small_pages):
