@@ -3,6 +3,7 @@
 import heapq
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Hashable, Iterator
+from itertools import takewhile
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -35,8 +36,19 @@ class SortedNames:
         if not chunk and index > 0:
             del self._chunks[index], self._starts[index]
 
-    def starting_at(self, start: str) -> Iterator[str]:
-        """Yield the names from `start` onwards, in order."""
+    def copy(self) -> "SortedNames":
+        """Return an independent copy of the set."""
+        other = SortedNames()
+        other._chunks = [chunk.copy() for chunk in self._chunks]
+        other._starts = self._starts.copy()
+        return other
+
+    def with_prefix(self, prefix: str, start: str = "") -> Iterator[str]:
+        """Iterate in order over the names that have a prefix, from `start` onwards."""
+        following = self._starting_at(max(prefix, start))
+        return takewhile(lambda name: name.startswith(prefix), following)
+
+    def _starting_at(self, start: str) -> Iterator[str]:
         for chunk in self._chunks[bisect_right(self._starts, start) - 1 :]:
             yield from chunk[bisect_left(chunk, start) :]
 

@@ -1,5 +1,6 @@
 """CounterStore as clients and peers see it."""
 
+import heapq
 import random
 import threading
 from unittest.mock import Mock
@@ -307,6 +308,21 @@ def test_concurrent_writers_lose_nothing_and_batches_replicate_atomically():
         assert peer.value("b", NOW) == peer.value("c", NOW)
     send_changes(store, peer)
     assert peer.values() == {"a": 6000, "b": 6000, "c": 6000}
+
+
+def test_the_largest_counters_never_show_part_of_a_batch(monkeypatch):
+    store = CounterStore()
+    store.increment_many({f"m{number}": 1 for number in range(3000)}, NOW)
+    store.increment_many({"a": 5, "z": 5}, NOW)
+    nlargest = heapq.nlargest
+
+    def write_and_rank(*args, **kwargs):
+        store.increment_many({"a": 1, "z": 1}, NOW)
+        return nlargest(*args, **kwargs)
+
+    monkeypatch.setattr(heapq, "nlargest", write_and_rank)
+    assert store.list_largest("", 2, NOW) == {"a": 5, "z": 5}
+    assert store.value("z", NOW) > 5
 
 
 def test_abandoning_a_replica_wakes_the_subscribers_of_its_counters():
