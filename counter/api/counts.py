@@ -4,7 +4,14 @@ import threading
 import time
 
 from counter.api import parameters
-from counter.api.handlers import JSON, AppContext, Request, json_response, require_current_counts
+from counter.api.handlers import (
+    JSON,
+    AppContext,
+    Request,
+    joining_flag,
+    json_response,
+    require_current_counts,
+)
 from counter.crdt.identifiers import Dot
 from counter.crdt.windows import end_time, is_windowed, resolve_name
 from counter.dashboard.history import TOTAL
@@ -66,14 +73,6 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
     return outcome.nodes
 
 
-def _joining_flag(app: AppContext) -> dict[str, object]:
-    """Return the field that marks a read as possibly incomplete, if it applies.
-
-    Call this before reading, because the node may catch up in between.
-    """
-    return {"joining": True} if app.readiness.is_joining else {}
-
-
 def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
     """Return the error for a wait that timed out or was cut short by shutdown."""
     if app.waiters.is_closed:
@@ -83,7 +82,7 @@ def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
 
 def describe_counter(app: AppContext, name: str, last: int | None) -> dict[str, object]:
     """Return a counter's response fields, including its `last` windows if it has any."""
-    joining = _joining_flag(app)
+    joining = joining_flag(app)
     if is_windowed(name):
         return {"name": name, **_describe_windows(app, name, last), **joining}
     return {"name": name, "count": app.store.value(name, app.now()), **joining}
@@ -114,7 +113,7 @@ def list_counts(request: Request) -> Response:
     prefix = parameters.parse_prefix(query)
     limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or 100
     order = parameters.parse_choice(query, "order", ("name", "value"))
-    joining = _joining_flag(app)
+    joining = joining_flag(app)
     next_name = None
     if order == "value":
         if "start" in query:
@@ -131,10 +130,12 @@ def list_counts(request: Request) -> Response:
 def read_history(request: Request) -> Response:
     """GET /history/NAME: return a counter's last hour, and the last minute of the others."""
     history = request.app.history
+    joining = joining_flag(request.app)
     fields = {
         "values": history.values(request.name),
         "sum": history.values(TOTAL),
         "latest": history.latest(MAX_LATEST),
+        **joining,
     }
     return json_response(fields)
 

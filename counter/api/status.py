@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 
 from counter import __version__, dashboard
-from counter.api.handlers import AppContext, Request, json_response
+from counter.api.handlers import AppContext, Request, joining_flag, json_response
 from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
@@ -52,6 +52,7 @@ def show_peers(request: Request) -> Response:
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
         check_name(query["count"])
+        fields |= joining_flag(app)
         fields["count"] = app.store.value(query["count"], app.now())
     return json_response(fields)
 

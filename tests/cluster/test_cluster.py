@@ -71,7 +71,8 @@ def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monk
     assert get_problem(node.delete("/count")) == (503, "not-ready")
     assert node.post("/increment").ok
     assert node.get("/count").json() == {"name": "default", "count": 1, "joining": True}
-    assert node.get("/counts").json()["joining"]
+    for path in ("/counts", "/history", "/peers?count=default"):
+        assert node.get(path).json()["joining"]
 
 
 def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
