@@ -6,6 +6,7 @@ Invalid input raises HttpError with status 400 and a message that says what to s
 import contextlib
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import lru_cache
@@ -150,7 +151,7 @@ def parse_json_object(body: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError):
         fields = None
     if not isinstance(fields, dict):
-        raise HttpError(400, "the body must be a UTF-8 JSON object without duplicate keys")
+        raise HttpError(400, "the body must be a UTF-8 JSON object")
     return fields
 
 
@@ -158,7 +159,8 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build a JSON object. The default decoder would silently keep the last duplicate."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        raise ValueError("duplicate key")
+        [(key, _)] = Counter(key for key, _ in pairs).most_common(1)
+        raise HttpError(400, f"{key[:40]}: this key appears more than once in the body")
     return fields
 
 

@@ -63,6 +63,12 @@ def test_invalid_batch_changes_nothing_and_names_the_bad_entry(node):
     assert node.get("/counts").json()["counts"] == {}
 
 
+def test_batch_with_a_repeated_name_is_rejected_and_names_it(node):
+    response = node.post("/increments", data='{"visits": 1, "clicks": 1, "clicks": 2}')
+    assert response.status_code == 400
+    assert response.json()["detail"].startswith("clicks: ")
+
+
 @pytest.mark.parametrize("size, status", [(0, 400), (1000, 200), (1001, 400)])
 def test_batch_has_1_to_1000_counters(node, size, status):
     amounts = {f"counter-{number}": 1 for number in range(size)}
