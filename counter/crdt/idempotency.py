@@ -236,9 +236,8 @@ def _same_operation(one: IdempotencyRecord, other: IdempotencyRecord) -> bool:
     """Return whether two records can be attempts of one request. Batches are unordered."""
     if one.is_reset != other.is_reset:
         return False
-    return sorted(one.batch) == sorted(other.batch) or _relative_batch(one) == _relative_batch(
-        other
-    )
+    has_same_counters = sorted(one.batch) == sorted(other.batch)
+    return has_same_counters or _relative_batch(one) == _relative_batch(other)
 
 
 def _relative_batch(record: IdempotencyRecord) -> list[tuple[str, int]]:
