@@ -160,7 +160,7 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
         [(key, _)] = Counter(key for key, _ in pairs).most_common(1)
-        raise HttpError(400, f"{key[:40]}: this key appears more than once in the body")
+        raise HttpError(400, f"{key[:100]}: this key appears more than once in the body")
     return fields
 
 
