@@ -135,6 +135,9 @@ class PullGoal:
     started_at: float
 
 
+NO_PULL = PullGoal({}, NO_BACKLOG, started_at=-inf)
+
+
 class SyncState:
     """The progress of replication with one peer. Times are on the monotonic clock.
 
@@ -152,8 +155,7 @@ class SyncState:
         # Sending.
         self.needs_pull = True
         self.pull_goal: PullGoal | None = None  # set while a pull is incomplete
-        self.pulled_at = -inf  # this node has everything that the peer had at that time
-        self.backlog = NO_BACKLOG  # what the peer itself was still missing at that time
+        self.completed_pull = NO_PULL  # this node has everything that the peer had then
         self.push_cursor = NO_ACK  # where the next push starts; the first pull sets it
         self._push_goal: VersionVector = {}  # how far pushing has to get
         self.next_push_at = -inf
@@ -176,12 +178,18 @@ class SyncState:
     @property
     def has_pulled(self) -> bool:
         """Whether a pull from the peer has ever completed."""
-        return self.pulled_at > -inf
+        return self.completed_pull is not NO_PULL
 
     @property
-    def is_catching_up(self) -> bool:
-        """Whether this is the first sync with the peer, or the first since it became ready."""
-        return not self.has_pulled or (self.phase is Phase.READY and not self.backlog.is_empty)
+    def was_behind(self) -> bool:
+        """Whether the peer itself had a backlog at the last completed pull."""
+        return not self.completed_pull.backlog.is_empty
+
+    @property
+    def is_initial_sync(self) -> bool:
+        """Whether the peer's pages carry the cluster's existing counts, not just new writes."""
+        has_since_caught_up = self.was_behind and self.phase is not Phase.JOINING
+        return not self.has_pulled or has_since_caught_up
 
     def plan_push(self, own: VersionVector) -> VersionVector:
         """Return what remains to be pushed, as {replica: sequence to reach}.
@@ -287,8 +295,7 @@ class SyncState:
             with self._lock:
                 self.acked = theirs
         if covers(ours, goal.vector) and not response.page.log_has_more:
-            self.backlog = goal.backlog  # first, since other threads trust it once has_pulled
-            self.pull_goal, self.pulled_at = None, goal.started_at
+            self.completed_pull, self.pull_goal = goal, None
         else:
             self.pull_goal = goal
         self.push_cursor, self._push_goal = response.ack, ours
