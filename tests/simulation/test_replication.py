@@ -159,6 +159,28 @@ def test_a_restarted_first_node_is_not_ready_while_it_catches_up(network, small_
     network.wait_until(network.is_healthy)
 
 
+def test_a_first_node_whose_source_crashes_waits_and_then_warns(network, small_pages, caplog):
+    network.start("h1:1")
+    fill(network.start("h2:1", ["h1:1"]), 1000)
+    network.wait_until(network.is_healthy)
+    network.shut_down("h1:1")
+    restarted = network.start("h1:1")
+    network.wait_until(lambda: restarted.readiness.is_joining)
+    network.kill("h2:1")
+    network.wait_until(restarted.has_joined, timeout_s=20)
+    assert "join timed out, continuing without this node: addr=h2:1" in caplog.text
+
+
+def test_a_node_can_catch_up_from_one_that_is_stopping(network):
+    stopping = network.start("h1:1", ["gone:1"])
+    stopping.increment()
+    network.wait_until(stopping.has_joined, timeout_s=20)
+    stopping.stop()
+    successor = network.start("h2:1", ["h1:1"])
+    network.wait_until(successor.has_joined, timeout_s=3)
+    assert count(successor) == 1
+
+
 def test_long_names_and_keys_fit_in_a_message(network):
     node = network.start("h1:1")
     name = '"' * 250  # twice as long in JSON
