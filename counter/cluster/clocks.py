@@ -13,7 +13,7 @@ process inherits the horizon along with its counts, from its data file or its pe
 import logging
 import statistics
 import threading
-from collections.abc import Collection
+from collections.abc import Collection, Set
 from math import inf
 
 from counter.runtime.config import Clock
@@ -92,13 +92,17 @@ class ClusterClock:
         if abs(self.skew(node_id) - previous_skew) > LOGGED_SKEW_S:
             log.info("peer clock changed: id=%s skew_s=%.1f", node_id, self.skew(node_id))
 
-    def update(self, active: Collection[str], dead_count: int) -> None:
+    def update(
+        self, active: Collection[str], dead_count: int, failing: Set[str] = frozenset()
+    ) -> None:
         """Recount the votes.
 
         Args:
             active: The ids of the active peers. All other readings are discarded.
             dead_count: The number of dead peers. They have no vote but count towards the
                 quorum, since they may be the majority on the other side of a partition.
+            failing: The ids of the active peers that this node cannot reach. Those whose
+                clocks it has never read count like dead ones.
         """
         own = self.wall() - self.monotonic()
         with self._lock:
@@ -107,7 +111,8 @@ class ClusterClock:
             self._peer_offsets = {id: offset for id, offset in readings if id in active}
             self._in_doubt.intersection_update(active)
             previous = self._offset
-            self._count_votes(own, dead_count)
+            unread = failing - self._peer_offsets.keys()
+            self._count_votes(own, absent=dead_count + len(unread))
             if not self._has_quorum or not agree(self._offset, previous):
                 self._stable_since = self.monotonic()
             self._advance_horizon()
@@ -117,12 +122,12 @@ class ClusterClock:
         elif is_known and not was_known:
             log.info("clocks agree again")
 
-    def _count_votes(self, own: float, dead_count: int) -> None:
+    def _count_votes(self, own: float, absent: int) -> None:
         earliest = EARLIEST_TIME - self.monotonic()
         votes = [offset for offset in (own, *self._peer_votes()) if offset > earliest]
         median = statistics.median_low(votes or [own])
         agreeing = sum(agree(vote, median) for vote in votes)
-        self._has_quorum = 2 * agreeing > len(votes) + dead_count
+        self._has_quorum = 2 * agreeing > len(votes) + absent
         if self._was_confirmed and not self._has_quorum:
             return  # the monotonic clock carries the last agreed time forward
         self.is_known = 2 * agreeing > len(votes)

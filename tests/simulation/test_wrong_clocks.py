@@ -6,7 +6,8 @@ SERIES = "visits@1m"
 DAY_S = 86_400
 
 
-def test_a_node_that_cannot_read_any_other_clock_keeps_pushed_windows(network):
+def test_a_node_that_cannot_read_any_other_clock_keeps_pushed_windows(network, monkeypatch):
+    monkeypatch.setattr("counter.cluster.clocks.JUMP_PROBATION_S", 10)
     network.clock_errors["fast:1"] = DAY_S
     network.cut_links.add(("fast:1", "good:1"))
     fast = network.start("fast:1")
