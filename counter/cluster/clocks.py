@@ -14,6 +14,7 @@ import logging
 import statistics
 import threading
 from collections.abc import Collection, Set
+from dataclasses import dataclass
 from math import inf
 
 from counter.runtime.config import Clock
@@ -26,6 +27,14 @@ READING_ERROR_S = 0.1  # clocks that seem to differ by less may well be identica
 MAX_ROUND_TRIP_S = 10.0  # a reading is accurate to half its round trip
 EARLIEST_TIME = 1.7e9  # November 2023; a clock that shows less has never been set
 JUMP_PROBATION_S = 3600.0
+
+
+@dataclass
+class Probation:
+    """A period in which a quorum has supported cluster time, with no jump."""
+
+    lowest_offset: float
+    started_at: float  # on the monotonic clock
 
 
 class ClusterClock:
@@ -51,7 +60,8 @@ class ClusterClock:
         self._was_confirmed = False  # several clocks have agreed on _offset
         self._has_quorum = False
         self._horizon_offset = min(self._offset, horizon - monotonic())
-        self._stable_since = monotonic()  # a quorum has supported _offset since then
+        self._trusted_offset = self._horizon_offset  # the horizon stays within MAX_SKEW_S of it
+        self._probation = Probation(self._offset, monotonic())
 
     def now(self) -> float:
         """Return cluster time as Unix time in seconds."""
@@ -65,6 +75,7 @@ class ClusterClock:
         """Move the horizon back to that of a peer whose counts this node is taking over."""
         with self._lock:
             self._horizon_offset = min(self._horizon_offset, horizon - self.monotonic())
+            self._trusted_offset = min(self._trusted_offset, self._horizon_offset)
 
     def skew(self, node_id: str) -> float:
         """Return how many seconds a peer's wall clock is ahead of ours, or 0 if unknown."""
@@ -114,7 +125,7 @@ class ClusterClock:
             unread = failing - self._peer_offsets.keys()
             self._count_votes(own, absent=dead_count + len(unread))
             if not self._has_quorum or not agree(self._offset, previous):
-                self._stable_since = self.monotonic()
+                self._probation = Probation(self._offset, self.monotonic())
             self._advance_horizon()
             is_known = self.is_known
         if was_known and not is_known:
@@ -144,8 +155,14 @@ class ClusterClock:
         return votes
 
     def _advance_horizon(self) -> None:
-        is_jump = self._offset - self._horizon_offset > MAX_SKEW_S
-        if not is_jump or self.monotonic() - self._stable_since >= JUMP_PROBATION_S:
+        probation = self._probation
+        probation.lowest_offset = min(probation.lowest_offset, self._offset)
+        self._trusted_offset = min(self._trusted_offset, self._offset)
+        if self.monotonic() - probation.started_at >= JUMP_PROBATION_S:
+            self._trusted_offset = probation.lowest_offset
+            self._probation = Probation(self._offset, self.monotonic())
+        # Comparing with the horizon itself would let many small steps add up to a jump.
+        if agree(self._offset, self._trusted_offset):
             self._horizon_offset = self._offset
 
 

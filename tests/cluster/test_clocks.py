@@ -114,6 +114,20 @@ def test_the_horizon_follows_a_forward_jump_only_after_probation(machine):
     assert machine.clock.horizon() == machine.clock.now()
 
 
+@pytest.mark.parametrize("uptime_s", [0, JUMP_PROBATION_S - 5, 9999])
+def test_the_horizon_treats_many_small_steps_as_a_jump(machine, uptime_s):
+    machine.elapsed_s = uptime_s
+    for _ in range(10):
+        machine.elapsed_s += 1
+        machine.error_s += MAX_SKEW_S - 5
+        machine.vote()
+    assert machine.clock.horizon() <= START + machine.elapsed_s + MAX_SKEW_S
+    for _ in range(2):
+        machine.elapsed_s += JUMP_PROBATION_S
+        machine.vote()
+    assert machine.clock.horizon() == machine.clock.now()
+
+
 def test_the_horizon_never_follows_a_jump_without_a_quorum():
     machine = Machine(error_s=1e6, horizon=START)
     machine.elapsed_s = 10 * JUMP_PROBATION_S
