@@ -105,16 +105,16 @@ class Supervisor:
 def abort(error: Exception, cleanup: Callable[[], object], timeout_s: float) -> NoReturn:
     """Log `error` and exit with status 1, even if `cleanup` fails or exceeds `timeout_s`."""
 
-    def clean_up_and_exit() -> None:
-        try:
+    def clean_up(finished: threading.Event) -> None:
+        with contextlib.suppress(Exception):
             cleanup()
-        finally:
-            os._exit(1)
+        finished.set()
 
     try:
         log.critical("exiting: error=%r", error)
-        _thread.start_new_thread(clean_up_and_exit, ())  # Thread.start() could hang
-        time.sleep(timeout_s)
+        finished = threading.Event()
+        _thread.start_new_thread(clean_up, (finished,))  # Thread.start() could hang
+        finished.wait(timeout_s)
     finally:
         os._exit(1)
 
