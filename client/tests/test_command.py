@@ -135,6 +135,16 @@ def test_status_reports_problems(run, script, monkeypatch):
     )
 
 
+def test_status_reports_a_failed_capacity_check(run, script):
+    own = {"id": "a", "address": "", "version": "1", "data": None}
+    view = response(200, {"self": own, "peers": []})
+    ready = response(200, {"status": "ready"})
+    node = script(view, view, ready, response(503, {"detail": "busy"}))
+    status, output, _ = run("status", "--servers", node)
+    assert status == 3
+    assert f"! cannot check the capacity of {node}: busy\n" in output
+
+
 def test_status_waits_for_a_node(run, script, monkeypatch, one_round):
     view = response(
         200, {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": []}

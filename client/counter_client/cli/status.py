@@ -63,8 +63,12 @@ def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
             problems.append(f"{url}: {readiness.detail}")
         if (data := view["self"]["data"]) and not data["ok"]:
             problems.append(f"{url} cannot write its data file: {data['error']}")
-        metrics = counters.inspect(url, "/metrics").body.decode()
-        problems += [f"{url} is using {usage}" for usage in near_capacity(metrics)]
+        metrics = counters.inspect(url, "/metrics")
+        if metrics.status == 200:
+            usages = near_capacity(metrics.body.decode())
+            problems += [f"{url} is using {usage}" for usage in usages]
+        else:
+            problems.append(f"cannot check the capacity of {url}: {metrics.detail}")
     versions = sorted({view["self"]["version"] for view in views.values()})
     if len(versions) > 1:
         problems.append(f"nodes are running different versions: {', '.join(versions)}")
