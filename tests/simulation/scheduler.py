@@ -8,6 +8,8 @@ holds one.
 import contextlib
 import heapq
 import itertools
+import sys
+import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from math import inf
@@ -30,8 +32,29 @@ class Process:
 class Task(greenlet):
     """One thread of a process."""
 
-    process: Process
-    wakeup = 0  # the number of the only scheduled event that may resume it
+    def __init__(self, process: Process, target: Callable[[], object], parent: greenlet) -> None:
+        super().__init__(target, parent)
+        self.process = process
+        self.wakeup = 0  # the number of the only scheduled event that may resume it
+        self._trace = threading.gettrace()
+
+    def resume(self, *, kill: bool = False) -> None:
+        """Run until the task waits or ends. With `kill`, raise GreenletExit in it.
+
+        Like a real thread, a task has its own trace function, so that coverage.py can tell
+        the call stacks apart. Its `concurrency = greenlet` option would do that too, but can
+        hang the process on Python 3.11 when real threads exit.
+        """
+        scheduler_trace = sys.gettrace()
+        sys.settrace(self._trace)
+        try:
+            if kill:
+                self.throw()
+            else:
+                self.switch()
+        finally:
+            self._trace = sys.gettrace()
+            sys.settrace(scheduler_trace)
 
 
 class Scheduler:
@@ -45,8 +68,7 @@ class Scheduler:
         self._tasks: list[Task] = []
 
     def spawn(self, process: Process, target: Callable[[], object], delay_s: float = 0) -> None:
-        task = Task(target, self._main)
-        task.process = process
+        task = Task(process, target, self._main)
         self._tasks.append(task)
         self.wake(task, delay_s)
 
@@ -68,13 +90,13 @@ class Scheduler:
             if task.process.paused_until > self.now:
                 self.wake(task, task.process.paused_until - self.now)
             else:
-                task.switch()
+                task.resume()
         self.now = end
 
     @contextlib.contextmanager
     def installed(self) -> Iterator[None]:
         """Replace `threading` in the only two modules where cluster code blocks."""
-        threading = SimpleNamespace(
+        simulated = SimpleNamespace(
             Lock=contextlib.nullcontext,
             Condition=lambda _lock: Condition(self),
             Event=lambda: Event(self),
@@ -83,8 +105,8 @@ class Scheduler:
             ),
         )
         with (
-            mock.patch("counter.runtime.workers.threading", threading),
-            mock.patch("counter.runtime.waiters.threading", threading),
+            mock.patch("counter.runtime.workers.threading", simulated),
+            mock.patch("counter.runtime.waiters.threading", simulated),
             # Workers log exceptions and carry on. Here they should fail the test.
             mock.patch("counter.runtime.workers.log.exception", reraise),
         ):
@@ -92,7 +114,7 @@ class Scheduler:
                 yield
             finally:
                 for task in self._tasks:
-                    task.throw()  # suspended greenlets are never garbage collected
+                    task.resume(kill=True)  # suspended greenlets are never garbage collected
                     vars(task).clear()
 
 
