@@ -148,6 +148,17 @@ def test_nodes_that_seed_each_other_do_not_deadlock(network, topology, fanout, c
     assert "join timed out" not in caplog.text
 
 
+def test_joining_through_a_node_with_a_late_seed_needs_no_heartbeat(network):
+    network.config = replace(network.config, heartbeat_interval=60, peer_timeout=600)
+    network.names["late:1"] = []
+    network.start("h1:1", ["late:1"])
+    node = network.start("h2:1", ["h1:1"])
+    network.run(0.9)
+    assert not node.has_joined()
+    network.names["late:1"] = ["h2:1"]
+    network.wait_until(node.has_joined, timeout_s=WAIT_TIMEOUT_S)
+
+
 def test_a_restarted_first_node_is_not_ready_while_it_catches_up(network, small_pages):
     fill(network.start("h1:1"), 500)
     network.start("h2:1", ["h1:1"])
