@@ -14,6 +14,7 @@ from counter.api.handlers import (
     JSON,
     AppContext,
     Request,
+    encode_json,
     json_response,
     require_cluster_time,
     require_current_counts,
@@ -51,11 +52,13 @@ class WaitOptions:
 def increment(request: Request) -> Response:
     """POST /increment/NAME: add an amount to a counter."""
     app, name = request.app, request.name
-    amount, bounds, wait = 1, NO_BOUNDS, None
-    if request.query or request.body:
+    amount = 1
+    bounds = NO_BOUNDS
+    wait = None
+    if request.query or request.body:  # most requests have nothing to parse
         bounds = parameters.parse_bounds(request.query)
         amount = parameters.parse_amount(
-            request.body, request.query, "amount", default=1, allow_zero=bounds != NO_BOUNDS
+            request.body, request.query, "amount", default=1, allow_zero=bounds is not NO_BOUNDS
         )
         wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
@@ -75,7 +78,7 @@ def increment(request: Request) -> Response:
         detail = "the new count would be below min or above max"
         headers = _retry_after(name, at, now)
         raise HttpError(409, detail, headers, cause="out-of-bounds", count=error.value) from None
-    return _acknowledge(app, result, wait, _format_count(name, result))
+    return _acknowledge(app, result, wait)
 
 
 def increment_many(request: Request) -> Response:
@@ -89,7 +92,7 @@ def increment_many(request: Request) -> Response:
     if "at" in request.query:
         at = parameters.parse_event_time(request.query["at"], amounts, now)
     result = app.store.increment_many(amounts, now, key, at=at)
-    return _acknowledge(app, result, wait, f'"counts": {JSON.encode(result.values)}')
+    return _acknowledge(app, result, wait, is_batch=True)
 
 
 def reset(request: Request) -> Response:
@@ -104,7 +107,7 @@ def reset(request: Request) -> Response:
     require_current_counts(app, "min, max and resets")
 
     result = app.store.reset(name, value, app.now(), key)
-    return _acknowledge(app, result, wait, _format_count(name, result))
+    return _acknowledge(app, result, wait)
 
 
 def show_increment(request: Request) -> Response:
@@ -182,27 +185,27 @@ def _parse_wait_options(app: AppContext, query: Query) -> WaitOptions | None:
     return WaitOptions(acks, durable, timeout_s)
 
 
-def _format_count(name: str, result: IncrementResult) -> str:
-    return f'"name": {JSON.encode(name)}, "count": {result.values[name]}'
-
-
 def _acknowledge(
-    app: AppContext, result: IncrementResult, wait: WaitOptions | None, fields_json: str
+    app: AppContext, result: IncrementResult, wait: WaitOptions | None, *, is_batch: bool = False
 ) -> Response:
-    """Start replicating a write, wait for the disk and peers if asked to, and respond.
-
-    `fields_json` holds the new counts, such as `"name": "a", "count": 1`. The body is assembled
-    from strings because setting up an object encoder costs as much as the increment itself.
-    """
+    """Start replicating a write, wait for the disk and peers if asked to, and respond."""
     app.replicator.push_soon()
-    status = 200
-    if wait is not None:
-        status, outcome = _wait_until_safe(app, result, wait)
-        for field, value in outcome.items():
-            fields_json += f', "{field}": {JSON.encode(value)}'
-    body = f'{{"id": "{format_increment_id(result.dot)}", {fields_json}}}\n'
+    status, outcome = _wait_until_safe(app, result, wait) if wait else (200, {})
     headers = (("Idempotent-Replayed", "true"),) if result.is_replay else ()
-    return Response(status, body.encode(), headers)
+    return Response(status, _format_result(result, outcome, is_batch), headers)
+
+
+def _format_result(result: IncrementResult, outcome: dict[str, object], is_batch: bool) -> bytes:
+    """Return a write's response body: its id, the new counts and the outcome of any wait."""
+    increment_id = format_increment_id(result.dot)
+    if is_batch:
+        return encode_json({"id": increment_id, "counts": result.values, **outcome})
+    [(name, count)] = result.values.items()
+    if outcome:
+        return encode_json({"id": increment_id, "name": name, "count": count, **outcome})
+    # The most common response is formatted by hand, because encoding a dict would take as long
+    # as the increment itself.
+    return f'{{"id": "{increment_id}", "name": {JSON.encode(name)}, "count": {count}}}\n'.encode()
 
 
 def _wait_until_safe(
