@@ -23,10 +23,12 @@ from counter.api.idempotency import parse_key
 from counter.api.parameters import Query
 from counter.api.tokens import FULL_ACCESS
 from counter.crdt.errors import (
+    Discarded,
     KeyReused,
     NotCounted,
     OutOfBounds,
     StaleSession,
+    Stopped,
     TooManyCounters,
     TooManyKeys,
     TooManyTombstones,
@@ -125,7 +127,7 @@ def show_time(request: Request) -> Response:
 
 
 def to_http_error(error: NotCounted) -> HttpError:
-    """Translate the store's reason for rejecting a write."""
+    """Return the HTTP error that tells a client why its write was not counted."""
     match error:
         case KeyReused():
             detail = "this idempotency key was already used for a different request"
@@ -145,7 +147,12 @@ def to_http_error(error: NotCounted) -> HttpError:
         case StaleSession():
             detail = "this session has moved on to a higher request number"
             return HttpError(409, detail, cause="session-stale")
-    return stopping()
+        case Discarded():
+            detail = "this node was restored from a snapshot and has discarded the write"
+            return HttpError(503, detail, cause="node-restored")
+        case Stopped():
+            return stopping()
+    raise AssertionError(f"no HTTP status for {error!r}")
 
 
 def _retry_after(name: str, at: float, now: float) -> Headers:
@@ -221,10 +228,8 @@ def _wait_until_safe(
             status = 202
     if wait.acks is not None:
         remaining_s = max(0.0, deadline - time.monotonic())
-        outcome["acks"] = acks = app.replicator.wait_for_acks(result, wait.acks, remaining_s)
-        if acks == 0:
-            detail = "this node was restored from a snapshot and has discarded the write"
-            raise HttpError(503, detail, cause="node-restored")
+        acks = app.replicator.wait_for_acks(result, wait.acks, remaining_s)
+        outcome["acks"] = acks
         if acks < wait.acks:
             status = 202
     return status, outcome

@@ -2,9 +2,11 @@
 
 import time
 import uuid
+from unittest.mock import Mock
 
 import pytest
 
+from counter.crdt.errors import Discarded
 from tests.helpers import NOW, connect, get_problem, wait_until
 
 MAX_AMOUNT = 2**53 - 1
@@ -212,7 +214,7 @@ def test_window_and_tombstone_limits_have_their_own_errors(start_node):
 
 
 def test_a_write_that_a_restored_node_discards_is_reported_as_failed(node, monkeypatch):
-    monkeypatch.setattr(node.node.replicator, "wait_for_acks", lambda *_: 0)
+    monkeypatch.setattr(node.node.replicator, "wait_for_acks", Mock(side_effect=Discarded))
     response = node.post("/increment?acks=2")
     assert (response.status_code, response.json()["type"]) == (503, "/problems/node-restored")
 

@@ -1,11 +1,13 @@
 """Replication and shutdown. All durations are virtual, and therefore exact."""
 
 import itertools
+from concurrent.futures import Future
 from dataclasses import replace
 
 import pytest
 
 from counter.cluster import sync
+from counter.crdt.errors import Discarded
 from counter.crdt.store import CounterStore
 from counter.protocol.messages import MAX_MESSAGE_BYTES, HandoffRequest, Member, PullRequest
 from counter.protocol.rpc import Caller
@@ -25,15 +27,18 @@ def fill(node, size):
 
 
 def wait_for_acks(node, result, nodes):
-    """Wait as a request thread would, and return the number of acks."""
-    acks = []
+    """Wait as a request thread would, and return the number of acks or raise Discarded."""
+    acks = Future()
 
     def wait():
-        acks.append(node.replicator.wait_for_acks(result, nodes, WAIT_TIMEOUT_S))
+        try:
+            acks.set_result(node.replicator.wait_for_acks(result, nodes, WAIT_TIMEOUT_S))
+        except Discarded as error:
+            acks.set_exception(error)
 
     node.network.spawn(node, wait)
-    node.network.wait_until(lambda: acks, timeout_s=WAIT_TIMEOUT_S + 1)
-    return acks[0]
+    node.network.wait_until(acks.done, timeout_s=WAIT_TIMEOUT_S + 1)
+    return acks.result()
 
 
 @pytest.fixture
@@ -314,7 +319,8 @@ def restore_snapshot(network, original, increments_before=1):
 def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, trio, size):
     copy = restore_snapshot(network, trio[0])
     batch = {f"new{number}": 1 for number in range(size)}
-    assert wait_for_acks(copy, copy.store.increment_many(batch, copy.now()), nodes=2) == 0
+    with pytest.raises(Discarded):
+        wait_for_acks(copy, copy.store.increment_many(batch, copy.now()), nodes=2)
     network.wait_until(network.is_healthy, timeout_s=20)
     assert copy.id != trio[0].id
     assert all(node.store.values() == trio[0].store.values() for node in network.alive())
