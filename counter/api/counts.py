@@ -8,9 +8,9 @@ from counter.api.handlers import (
     JSON,
     AppContext,
     Request,
-    joining_flag,
+    joining_fields,
     json_response,
-    require_current_counts,
+    require_joined,
 )
 from counter.crdt.identifiers import Dot
 from counter.crdt.windows import end_time, is_windowed, resolve_name
@@ -18,10 +18,10 @@ from counter.dashboard.history import TOTAL
 from counter.http.protocol import HttpError, Response, Stream, stopping
 
 EVENT_INTERVAL_S = 0.1  # minimum time between events on a stream
-CHECK_INTERVAL_S = 1.0  # how often a stream checks its window, client and token
+CHECK_INTERVAL_S = 1.0  # an idle stream rechecks its window, client and token this often
 COMMENT_INTERVAL_S = 15.0  # proxies close streams that stay silent
-MAX_ADDRESSES = 5  # listed in an error message
-MAX_LATEST = 7  # samples per counter in the overview, which covers one minute
+MAX_ADDRESSES_IN_ERROR = 5
+RECENT_SAMPLES = 7  # six intervals of ten seconds, which the dashboard shows for each counter
 
 
 def read_count(request: Request) -> Response:
@@ -59,14 +59,14 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
     Raises:
         HttpError: A peer is unreachable, or this node is still joining.
     """
-    require_current_counts(app, "fresh reads", wait=False)  # it would overrun the timeout
+    require_joined(app, timeout_s=0)  # the client's timeout is reserved for the pull
     outcome = app.replicator.pull_from_all(timeout_s, ignore_dead=ignore_dead)
     if outcome.dead:
-        addresses = ", ".join(outcome.dead[:MAX_ADDRESSES])
+        addresses = ", ".join(outcome.dead[:MAX_ADDRESSES_IN_ERROR])
         detail = f"peers are lost, such as {addresses}; fresh=active reads without them"
         raise _timeout_error(app, detail, cause="peers-lost")
     if outcome.timed_out:
-        addresses = ", ".join(outcome.timed_out[:MAX_ADDRESSES])
+        addresses = ", ".join(outcome.timed_out[:MAX_ADDRESSES_IN_ERROR])
         raise _timeout_error(
             app, f"peers did not respond in time, such as {addresses}", cause="peers-late"
         )
@@ -82,7 +82,7 @@ def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
 
 def describe_counter(app: AppContext, name: str, last: int | None) -> dict[str, object]:
     """Return a counter's response fields, including its `last` windows if it has any."""
-    joining = joining_flag(app)
+    joining = joining_fields(app)
     if is_windowed(name):
         return {"name": name, **_describe_windows(app, name, last), **joining}
     return {"name": name, "count": app.store.value(name, app.now()), **joining}
@@ -113,7 +113,7 @@ def list_counts(request: Request) -> Response:
     prefix = parameters.parse_prefix(query)
     limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or 100
     order = parameters.parse_choice(query, "order", ("name", "value"))
-    joining = joining_flag(app)
+    joining = joining_fields(app)
     next_name = None
     if order == "value":
         if "start" in query:
@@ -130,11 +130,11 @@ def list_counts(request: Request) -> Response:
 def read_history(request: Request) -> Response:
     """GET /history/NAME: return a counter's last hour, and the last minute of the others."""
     history = request.app.history
-    joining = joining_flag(request.app)
+    joining = joining_fields(request.app)
     fields = {
         "values": history.values(request.name),
         "sum": history.values(TOTAL),
-        "latest": history.latest(MAX_LATEST),
+        "latest": history.latest(RECENT_SAMPLES),
         **joining,
     }
     return json_response(fields)

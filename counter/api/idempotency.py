@@ -30,10 +30,10 @@ def parse_key(header: str, grant: Grant, not_before: float) -> Key:
         raise HttpError(400, "Idempotency-Key must be 1 to 255 visible ASCII characters")
     key = match[2]
     if match := SESSION_KEY.fullmatch(key):
-        id, home, number, created_at = match.groups()
-        if created_at and int(created_at) + 1 < not_before:  # it was rounded down
+        session_id, home, number, created_at = match.groups()
+        if created_at and int(created_at) + 1 < not_before:  # the client rounds the time down
             raise _too_old()
-        return SessionKey(f"{grant.scope_key(id)[:32]}/{home}", int(number))
+        return SessionKey(f"{grant.scope_key(session_id)[:32]}/{home}", int(number))
     if SESSION_PREFIX.match(key):
         detail = (
             "a session key must be session:ID/HOME/NUMBER or session:ID/HOME/NUMBER/TIME;"

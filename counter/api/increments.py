@@ -17,7 +17,7 @@ from counter.api.handlers import (
     encode_json,
     json_response,
     require_cluster_time,
-    require_current_counts,
+    require_joined,
 )
 from counter.api.idempotency import parse_key
 from counter.api.parameters import Query
@@ -65,7 +65,7 @@ def increment(request: Request) -> Response:
         wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
     if bounds is not NO_BOUNDS:
-        require_current_counts(app, "min, max and resets")
+        require_joined(app)
 
     now = at = app.now()
     if "at" in request.query:
@@ -106,7 +106,7 @@ def reset(request: Request) -> Response:
     value = parameters.parse_amount(body, request.query, "to", default=0, allow_zero=True)
     wait = _parse_wait_options(app, request.query)
     key = _admit_write(request, [name])
-    require_current_counts(app, "min, max and resets")
+    require_joined(app)
 
     result = app.store.reset(name, value, app.now(), key)
     return _acknowledge(app, result, wait)

@@ -4,12 +4,12 @@ import time
 from pathlib import Path
 
 from counter import __version__, dashboard
-from counter.api.handlers import AppContext, Request, joining_flag, json_response
+from counter.api.handlers import AppContext, Request, joining_fields, json_response
 from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
 
-FIRST_SYNC_WAIT_S = 0.1  # from the moment that a peer appears
+FIRST_SYNC_WAIT_S = 0.1  # how long after a peer appears GET /peers waits for the first sync
 OPENAPI_FILE = Path(__file__).with_name("openapi.json")
 OPENAPI = OPENAPI_FILE.read_text(encoding="utf-8").replace("VERSION", __version__)
 INDEX = f"""\
@@ -52,7 +52,7 @@ def show_peers(request: Request) -> Response:
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
         check_name(query["count"])
-        fields |= joining_flag(app)
+        fields |= joining_fields(app)
         fields["count"] = app.store.value(query["count"], app.now())
     return json_response(fields)
 
@@ -73,7 +73,8 @@ def describe_peer(app: AppContext, peer: Peer) -> dict[str, object]:
 
 def forget_peer(request: Request) -> Response:
     """POST /peers/ID/forget: treat a dead peer as if it had left."""
-    request.grant.check_write([""])  # rejects tokens that are limited to a prefix
+    # The empty name matches no prefix, so this requires a token with unrestricted write access.
+    request.grant.check_write([""])
     if not request.app.membership.forget(request.name):
         raise HttpError(404, "no lost peer has this id; GET /peers lists all peers")
     return json_response({"id": request.name, "state": "left"})
