@@ -25,10 +25,10 @@ class CancellationLog:
 
     def __init__(self) -> None:
         self.summary = (0, 0)
-        self._packed: list[bytes] = []  # serialized, which takes a quarter of the memory
-        self._positions = array("q")  # parallel to _packed
+        self._packed: list[bytes] = []  # serializing saves three quarters of the memory
+        self._positions = array("q")  # the log position of each item in _packed
         self._by_cancelled_dot = HashIndex()
-        self._expiring: ExpiryQueue[int] = ExpiryQueue()  # of positions
+        self._expiring_positions: ExpiryQueue[int] = ExpiryQueue()
 
     def __len__(self) -> int:
         return len(self._packed)
@@ -40,20 +40,23 @@ class CancellationLog:
         packed = marshal.dumps(tuple(cancellation))
         end, digest = self.summary
         position = end + 1
-        self.summary = (position, digest ^ _hash(cancellation))
+        self.summary = (position, digest ^ _hash_cancellation(cancellation))
         self._packed.append(packed)
         self._positions.append(position)
         self._by_cancelled_dot.add(cancellation.cancelled, packed)
         expires_at = max(expiry_time(counter) for counter, _ in cancellation.batch)
         if expires_at < math.inf:
-            self._expiring.add(expires_at, position)
+            self._expiring_positions.add(expires_at, position)
         return True
 
     def implies(self, cancellation: Cancellation) -> bool:
         """Return whether a logged cancellation takes effect wherever this one would."""
         replica, sequence = cancellation.kept
         kept = self._kept_instead_of(cancellation.cancelled)
-        return any(other == replica and earlier <= sequence for other, earlier in kept)
+        return any(
+            kept_replica == replica and kept_sequence <= sequence
+            for kept_replica, kept_sequence in kept
+        )
 
     def after(self, position: int, limit: float = math.inf) -> tuple[list[Cancellation], int]:
         """Return the cancellations after `position`, and the position to continue from.
@@ -72,14 +75,14 @@ class CancellationLog:
     def expire(self, horizon: float, limit: int) -> list[Cancellation]:
         """Remove and return up to `limit` cancellations whose windows have all expired."""
         expired = []
-        for position in self._expiring.pop_due(horizon, limit):
+        for position in self._expiring_positions.pop_due(horizon, limit):
             index = bisect_left(self._positions, position)
             del self._positions[index]
             packed = self._packed.pop(index)
             cancellation = _unpack(packed)
             self._by_cancelled_dot.remove(cancellation.cancelled, packed)
             end, digest = self.summary
-            self.summary = (end, digest ^ _hash(cancellation))
+            self.summary = (end, digest ^ _hash_cancellation(cancellation))
             expired.append(cancellation)
         return expired
 
@@ -92,5 +95,5 @@ def _unpack(packed: bytes) -> Cancellation:
     return Cancellation._make(marshal.loads(packed))
 
 
-def _hash(cancellation: Cancellation) -> int:
+def _hash_cancellation(cancellation: Cancellation) -> int:
     return int.from_bytes(hashlib.sha256(cancellation.storage_key.encode()).digest()[:8], "big")

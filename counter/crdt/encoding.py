@@ -1,7 +1,12 @@
 """The JSON form of changes, shared by peer messages, data files and backups.
 
-Everything from outside the process passes through decode_change(). It validates each item
-independently, so whatever one node accepts, the next accepts too, however it is paginated.
+A change is an untagged JSON array of its fields, so its length tells the two types apart:
+
+    cancellation    [cancelled, kept, batch]
+    delta           [replica, after, page_end, through, entries, records, resets]
+
+decode_change() validates every field. Validity must not depend on page boundaries, because a
+node may split a delta into different pages when it forwards or saves it.
 """
 
 from collections.abc import Iterable
@@ -23,7 +28,7 @@ from .changes import (
 from .identifiers import MAX_SEQUENCE, SESSION, Dot, Replica, is_replica
 from .windows import is_counter_name
 
-MAX_TIME = 1e12  # Unix time
+MAX_UNIX_TIME = 1e12
 
 
 def encode_change(change: Change) -> Any:
@@ -38,30 +43,31 @@ def decode_change(fields: Any) -> Change:
         ValueError: The input is malformed, or no node could have produced it.
     """
     try:
-        is_cancellation = len(fields) == len(Cancellation._fields)
-        return _cancellation(*fields) if is_cancellation else _delta(*fields)
+        if len(fields) == len(Cancellation._fields):
+            return _decode_cancellation(*fields)
+        return _decode_delta(*fields)
     except (ValueError, TypeError, AttributeError) as error:
         raise ValueError(f"invalid change: {error}") from None
 
 
-def _cancellation(cancelled: Any, kept: Any, batch: Any) -> Cancellation:
+def _decode_cancellation(cancelled: Any, kept: Any, batch: Any) -> Cancellation:
     if cancelled == kept:
         raise ValueError("an increment cannot cancel itself")
-    replica, sequence = _dot(*cancelled)
-    return Cancellation((replica, sequence), _dot(*kept), _batch(batch, sequence))
+    replica, sequence = _decode_dot(*cancelled)
+    return Cancellation((replica, sequence), _decode_dot(*kept), _decode_batch(batch, sequence))
 
 
-def _delta(
-    replica: Any, after: Any, end: Any, through: Any, entries: Any, records: Any, resets: Any
+def _decode_delta(
+    replica: Any, after: Any, page_end: Any, through: Any, entries: Any, records: Any, resets: Any
 ) -> Delta:
     delta = Delta(
-        replica=_replica(replica),
-        after=_integer(after, 0, MAX_SEQUENCE),
-        page_end=_integer(end, after + 1, MAX_SEQUENCE),
-        through=_integer(through, end, MAX_SEQUENCE),
-        entries={_name(name): _entry(*entry) for name, entry in entries.items()},
-        records=[_record(replica, record) for record in records],
-        resets={_name(name): _reset(*reset) for name, reset in resets.items()},
+        replica=_decode_replica(replica),
+        after=_decode_integer(after, 0, MAX_SEQUENCE),
+        page_end=_decode_integer(page_end, after + 1, MAX_SEQUENCE),
+        through=_decode_integer(through, page_end, MAX_SEQUENCE),
+        entries={_decode_name(name): _decode_entry(*entry) for name, entry in entries.items()},
+        records=[_decode_record(replica, record) for record in records],
+        resets={_decode_name(name): _decode_reset(*reset) for name, reset in resets.items()},
     )
     _check_order(delta, [sequence for sequence, _ in delta.entries.values()])
     _check_order(delta, [record.sequence for record in delta.records])
@@ -77,71 +83,81 @@ def _check_order(page: Delta, sequences: Iterable[int]) -> None:
         previous = sequence
 
 
-def _record(replica: Replica, fields: Any) -> IdempotencyRecord:
+def _decode_record(replica: Replica, fields: Any) -> IdempotencyRecord:
     record = IdempotencyRecord(*fields)
     owner, sequence, key, accepted_at, expires_at, batch, is_reset, number = record
     if owner != replica:
         raise ValueError("an idempotency record belongs to another replica")
     if not (key.isascii() and key.isprintable() and 0 < len(key) <= MAX_KEY_LENGTH):
         raise ValueError("malformed idempotency key")
-    number = _integer(number, 0, MAX_SEQUENCE)
+    number = _decode_integer(number, 0, MAX_SEQUENCE)
     if record.is_in_session and not SESSION.fullmatch(key):
         raise ValueError("malformed session")
     if type(is_reset) is not bool or (is_reset and len(batch) != 1):
         raise ValueError("malformed reset")
-    batch = _batch(batch, _integer(sequence, 1, MAX_SEQUENCE))
+    batch = _decode_batch(batch, _decode_integer(sequence, 1, MAX_SEQUENCE))
     return IdempotencyRecord(
-        replica, sequence, key, _time(accepted_at), _time(expires_at), batch, is_reset, number
+        replica,
+        sequence,
+        key,
+        _decode_time(accepted_at),
+        _decode_time(expires_at),
+        batch,
+        is_reset,
+        number,
     )
 
 
-def _reset(sequence: Any, baselines: Any, value: Any = 0) -> Reset:
+def _decode_reset(sequence: Any, baselines: Any, value: Any = 0) -> Reset:
     return Reset(
-        _integer(sequence, 1, MAX_SEQUENCE),
-        {_replica(replica): _entry(*entry) for replica, entry in baselines.items()},
-        _integer(value, -MAX_AMOUNT, MAX_AMOUNT),
+        _decode_integer(sequence, 1, MAX_SEQUENCE),
+        {_decode_replica(replica): _decode_entry(*entry) for replica, entry in baselines.items()},
+        _decode_integer(value, -MAX_AMOUNT, MAX_AMOUNT),
     )
 
 
-def _batch(pairs: Any, last_sequence: int) -> Batch:
-    if not 1 <= len(pairs) <= min(last_sequence, MAX_BATCH_SIZE):
+def _decode_batch(pairs: Any, last_sequence: int) -> Batch:
+    if not 1 <= len(pairs) <= MAX_BATCH_SIZE:
         raise ValueError("a batch is empty or too large")
+    if len(pairs) > last_sequence:
+        raise ValueError("a batch would start before sequence 1")
     return tuple(
-        (_name(name), _integer(amount, -MAX_AMOUNT, MAX_AMOUNT)) for name, amount in pairs
+        (_decode_name(name), _decode_integer(amount, -MAX_AMOUNT, MAX_AMOUNT))
+        for name, amount in pairs
     )
 
 
-def _entry(sequence: Any, total: Any) -> Entry:
-    maximum = _integer(sequence, 1, MAX_SEQUENCE) * MAX_AMOUNT
-    return sequence, _integer(total, -maximum, maximum)
+def _decode_entry(sequence: Any, total: Any) -> Entry:
+    maximum = _decode_integer(sequence, 1, MAX_SEQUENCE) * MAX_AMOUNT
+    return sequence, _decode_integer(total, -maximum, maximum)
 
 
-def _dot(replica: Any, sequence: Any) -> Dot:
-    return _replica(replica), _integer(sequence, 1, MAX_SEQUENCE)
+def _decode_dot(replica: Any, sequence: Any) -> Dot:
+    return _decode_replica(replica), _decode_integer(sequence, 1, MAX_SEQUENCE)
 
 
-# Besides skipping the check, these caches let repeated names share one string in memory.
+# These caches skip the validation of repeated strings, and let them share one copy in memory.
 @lru_cache(maxsize=16_384)
-def _name(text: str) -> str:
+def _decode_name(text: str) -> str:
     if not is_counter_name(text):
         raise ValueError("malformed counter name")
     return text
 
 
 @lru_cache(maxsize=4096)
-def _replica(text: str) -> Replica:
+def _decode_replica(text: str) -> Replica:
     if not is_replica(text):
         raise ValueError("malformed replica id")
     return text
 
 
-def _time(value: Any) -> float:
-    if type(value) not in (int, float) or not 0 <= value < MAX_TIME:
+def _decode_time(value: Any) -> float:
+    if type(value) not in (int, float) or not 0 <= value < MAX_UNIX_TIME:
         raise ValueError("expected a Unix time")
     return float(value)
 
 
-def _integer(value: Any, minimum: int, maximum: int) -> int:
+def _decode_integer(value: Any, minimum: int, maximum: int) -> int:
     if type(value) is not int or not minimum <= value <= maximum:  # isinstance() admits bool
         raise ValueError(f"expected an integer from {minimum} to {maximum}")
     return value

@@ -28,7 +28,9 @@ from .windows import listed_name, resolve_name
 PackedRecord = bytes
 HEADER = struct.Struct(">Qd")  # sequence and expiry; big-endian, so the bytes sort by sequence
 
-CLOCK_STEP_S = 5.0  # a smaller step backwards merely delays expiry by that much
+# If the clock steps back by more than this, RecordLog starts a new run. Smaller steps only delay
+# the removal of some records.
+CLOCK_STEP_S = 5.0
 
 
 def pack_record(record: IdempotencyRecord) -> PackedRecord:
@@ -49,8 +51,9 @@ def index_after(records: list[PackedRecord], sequence: int) -> int:
 class RecordLog:
     """One replica's records in sequence order.
 
-    That is normally expiry order too. When the clock steps backwards a new run starts, and
-    each run expires from its own front, so records stamped in the future block no others.
+    Records normally expire in that order too, so expiry only looks at the front of the list.
+    A record that was dated by a fast clock would block all later ones. The log therefore starts
+    a new list, or *run*, whenever the clock steps back, and expires each run separately.
     """
 
     def __init__(self) -> None:
@@ -109,10 +112,10 @@ class IdempotencyTable:
     def __init__(self) -> None:
         self.size = 0
         self._logs: defaultdict[Replica, RecordLog] = defaultdict(RecordLog)
-        self._home_records: dict[str, IdempotencyRecord] = {}  # by session
-        self._other_records = HashIndex()  # by (key, number)
-        # Requests that were counted away from their session's home, which may turn out to have
-        # counted them too. Keyed by session and sorted by number.
+        self._home_records: dict[str, IdempotencyRecord] = {}  # keyed by session
+        self._other_records = HashIndex()  # keyed by (key, number)
+        # Requests that failed over from their session's home to another replica. The home may
+        # have counted them too. Keyed by session and sorted by number.
         self._failovers: dict[str, list[PackedRecord]] = {}
 
     def find_original(self, request: IdempotencyRecord) -> IdempotencyRecord | None:
@@ -163,7 +166,7 @@ class IdempotencyTable:
                 cancellations.append(Cancellation(duplicate.dot, kept.dot, duplicate.batch))
         self._other_records.add((record.key, record.number), packed)
         if record.is_in_session:
-            insort(self._failovers.setdefault(record.key, []), packed, key=_number)
+            insort(self._failovers.setdefault(record.key, []), packed, key=_request_number)
             cancellations += self._cancel_failovers(record.key)
         return cancellations
 
@@ -183,7 +186,7 @@ class IdempotencyTable:
     def _latest_number(self, session: str) -> int:
         # Failovers up to the home's number have been removed, so any that remain are later.
         if failovers := self._failovers.get(session):
-            return _number(failovers[-1])
+            return _request_number(failovers[-1])
         home = self._home_records.get(session)
         return home.number if home else 0
 
@@ -197,7 +200,7 @@ class IdempotencyTable:
         if session not in self._failovers or session not in self._home_records:
             return []
         home, failovers = self._home_records[session], self._failovers[session]
-        count = bisect_right(failovers, home.number, key=_number)
+        count = bisect_right(failovers, home.number, key=_request_number)
         cancellations = [
             Cancellation(failover.dot, home.dot, failover.batch)
             for failover in map(unpack_record, failovers[:count])
@@ -223,7 +226,7 @@ class IdempotencyTable:
         return record
 
 
-def _number(packed: PackedRecord) -> int:
+def _request_number(packed: PackedRecord) -> int:
     return unpack_record(packed).number
 
 

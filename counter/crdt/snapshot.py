@@ -35,11 +35,14 @@ class PackedReset(NamedTuple):
         return Reset(self.sequence, *marshal.loads(self.data))
 
 
-Item = TypeVar("Item", Entry, PackedReset)  # both start with their sequence
+Item = TypeVar("Item", Entry, PackedReset)  # the first field of both is the sequence
 
 
 class Tail(Generic[Item]):
-    """A copy of the end of a dict in sequence order, covering at least (after, through]."""
+    """A searchable copy of the newest items of a dict that is in sequence order.
+
+    The copy includes at least the items with sequences in (after, through].
+    """
 
     def __init__(self, items: dict[str, Item], after: int, through: int) -> None:
         # A dict cannot be bisected, so read it backwards in doubling steps.
@@ -47,7 +50,8 @@ class Tail(Generic[Item]):
         values: list[Item] = []
         while step := list(islice(newest_first, len(values) + 1)):
             values += step
-            if step[-1][0] <= after:
+            oldest_sequence, _ = step[-1]
+            if oldest_sequence <= after:
                 break
         values.reverse()
         self._values: list[Item] = values
@@ -80,7 +84,7 @@ class ReplicaSnapshot:
         # Take just over `limit` items of each kind, then see where the page has to end.
         entries = self.entries.between(after, self.through, limit + 1)
         records = []
-        record_items: list[int] = []  # the sequence of each item
+        record_items: list[int] = []  # one sequence for each item that counts toward the limit
         start = index_after(self.records, after)
         for record in map(unpack_record, self.records[start : start + limit + 1]):
             records.append(record)

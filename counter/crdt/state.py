@@ -41,7 +41,7 @@ class ReplicaState:
     # The replica's own writes, in sequence order so that recent changes are at the end.
     entries: dict[str, Entry] = field(default_factory=dict)
     resets: dict[str, PackedReset] = field(default_factory=dict)
-    # Which of them do not count, as derived from all resets and cancellations.
+    # The writes that do not count, as derived from all resets and cancellations.
     baselines: dict[str, Entry] = field(default_factory=dict)
     erased_by: dict[str, Dot] = field(default_factory=dict)  # the reset behind each baseline
     cancelled: dict[str, dict[int, int]] = field(default_factory=dict)  # {sequence: amount}
@@ -90,8 +90,8 @@ class State:
         self._pending: defaultdict[Replica, list[Cancellation]] = defaultdict(list)
         # By counter: the nonzero values of resets that are neither erased nor cancelled.
         self._reset_values: dict[str, dict[Dot, int]] = {}
-        self._maybe_deleted: set[str] = set()  # see sweep_deleted()
-        self._changed: set[str] = set()  # see take_changed()
+        self._maybe_deleted: set[str] = set()  # counters for sweep_deleted() to examine
+        self._changed: set[str] = set()  # counters for take_changed() to return
 
     def value(self, counter: str) -> int:
         """Return the value of a counter or window, or 0 if it does not exist."""
@@ -212,8 +212,8 @@ class State:
     def merge_delta(self, page: Delta) -> bool:
         """Collect a page, apply the delta if it is now complete, and return whether it was.
 
-        A page alone is not a prefix of its replica: an early increment travels on a later
-        page if its counter was incremented again.
+        Pages cannot be applied one at a time. A delta has only the latest entry of each counter,
+        so an early increment is missing from the first page if its counter changed again later.
         """
         applied = self.vector.get(page.replica, 0)
         if page.through <= applied:
@@ -222,10 +222,10 @@ class State:
         if page.after <= applied:
             partial = self.partial_deltas[page.replica] = PartialDelta()
         elif partial is None or partial.page_end != page.after:
-            return False  # it would leave a gap
+            return False  # the page would leave a gap
         if partial.through > page.through:
-            # The earlier pages came from a node that is further ahead. They omit counters
-            # that changed there later, and this sender cannot supply them.
+            # The earlier pages came from a node that is ahead of this sender. That node moved
+            # some counters to later pages, which this sender does not have, so start over.
             del self.partial_deltas[page.replica]
             return False
         partial.extend(page)
@@ -382,8 +382,11 @@ def _total_since(baseline: Entry, entry: Entry) -> int:
 
 
 def _overridden(reset_values: dict[Dot, int]) -> int:
-    """Return the sum of all the values except the winner's."""
-    return sum(reset_values[dot] for dot in sorted(reset_values)[:-1])
+    """Return the sum of the values of concurrent resets, except that of the greatest dot."""
+    if not reset_values:
+        return 0
+    winner = max(reset_values)
+    return sum(reset_values.values()) - reset_values[winner]
 
 
 def _append(items: dict[str, T], newer: Mapping[str, T]) -> None:

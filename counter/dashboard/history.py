@@ -10,9 +10,10 @@ from counter.crdt.windows import is_windowed
 from counter.runtime.config import Clock
 
 STEP_S = 10  # the sampling interval
-MAX_SAMPLES = 360  # per counter: one hour
+MAX_SAMPLES = 360  # one hour of samples per counter
 MAX_COUNTERS = 500  # bounds the samples to about 1.5 MB
-TOTAL = ""  # the sum of all plain counters; windows would make it drop as they expire
+# The key for the sum of all counters. It excludes windows, which would reduce it as they expire.
+TOTAL = ""
 
 
 class History:
@@ -26,7 +27,8 @@ class History:
         self._readiness = readiness
         self._step = 0  # the time of the latest sample, in units of STEP_S
         self._values: dict[str, int] = {}  # every counter's value at that time
-        self._vector: VersionVector = {}  # together with _sizes, reveals whether anything changed
+        # The store has changed since the latest sample only if one of these two has.
+        self._vector: VersionVector = {}
         self._sizes: dict[str, int] = {}
 
     def values(self, name: str) -> tuple[int, ...]:
@@ -40,16 +42,18 @@ class History:
     def sweep(self) -> None:
         """Take a sample if one is due. Call this about once a second, from one thread."""
         step = int(self._clock() // STEP_S)
-        if step == self._step or self._readiness.is_joining:  # catching up is not traffic
+        if step == self._step:
+            return
+        if self._readiness.is_joining:  # the initial transfer would look like a traffic spike
             return
         self._step = step
         samples = self._samples.copy()
         for name, old_value in self._refresh_values():
-            samples[name] = samples.pop(name, (old_value,))
+            samples[name] = samples.pop(name, (old_value,))  # moves the counter to the end
         self._samples = {
             name: _compact([*samples[name][1 - MAX_SAMPLES :], self._values[name]])
             for name in list(samples)[-MAX_COUNTERS:]
-            if name in self._values  # it may have expired or been deleted
+            if name in self._values  # the counter may have expired or been deleted
         }
 
     def _refresh_values(self) -> list[tuple[str, int]]:
@@ -59,11 +63,12 @@ class History:
             return []
         # Scanning a copy lets increments continue in the meantime.
         new = self._store.values()
-        # After the copy, so that it names every write that the copy includes.
+        # List the writes after taking the copy, so that none in the copy is missed.
         written = self._store.recently_written(self._vector, MAX_COUNTERS)
         self._vector, self._sizes = vector, sizes
         new[TOTAL] = sum(value for name, value in new.items() if not is_windowed(name))
-        old, self._values = self._values or new, new
+        old = self._values or new  # the first sample has nothing to be compared with
+        self._values = new
         previous = {name: old.get(name, 0) for name in (*written, TOTAL) if name in new}
         return [(name, value) for name, value in previous.items() if value != new[name]]
 

@@ -21,29 +21,37 @@ from counter.storage.datafile import DataFile, DataFileError, lock_data_file
 
 log = logging.getLogger("counter.storage")
 
-COMMIT_INTERVAL_S = 0.05  # between commits; a request for durability commits immediately
+COMMIT_INTERVAL_S = 0.05  # the delay between commits, unless a request is waiting for one
 IDLE_INTERVAL_S = 30.0  # an idle node still deletes expired rows and checks its file
 RETRY_S = 5.0  # the minimum delay after a failure
-RETRY_COST_FACTOR = 10  # each attempt rereads the file, so wait this many times as long as it took
+# Each attempt rereads the whole file, so the delay grows by this multiple of its duration.
+RETRY_COST_FACTOR = 10
 
 
 class Status(NamedTuple):
-    """The health of the data file."""
+    """The health of the data file.
 
-    ok: bool  # the last transaction succeeded
-    lag_increments: int  # in memory but not known to be in the file
-    lag_s: float  # since the file was last up to date
-    error: str | None  # why the last transaction failed
+    Attributes:
+        ok: Whether the last transaction succeeded.
+        lag_increments: The number of increments that are not known to be in the file.
+        lag_s: The time since the file was last up to date.
+        error: Why the last transaction failed, if it did.
+    """
+
+    ok: bool
+    lag_increments: int
+    lag_s: float
+    error: str | None
 
 
 class DataWriter:
     """Loads a store from its data file, then keeps the file up to date.
 
-    If the file fails later, the node carries on in memory while the writer retries.
+    If the file fails later, the node keeps counting in memory while the writer retries.
 
     Attributes:
         loaded_metadata: What the previous process passed to set_metadata().
-        is_copy: Whether the file was copied, so that the previous process may still run.
+        is_copy: Whether the file is a copy, in which case its original node may be running.
 
     Raises:
         DataFileError, OSError, sqlite3.Error: The file cannot be loaded.
@@ -55,15 +63,15 @@ class DataWriter:
         self._waiters = waiters
         self._thread = threading.Thread(target=self._run, name="data-writer", daemon=True)
         self._is_stopping = False
-        self._dirty = threading.Event()  # there is something to save
-        self._urgent = threading.Event()  # and somebody is waiting for it
+        self._dirty = threading.Event()  # set when there are unsaved changes
+        self._urgent = threading.Event()  # set when a thread is waiting for the next commit
         self._pending_metadata: dict[str, Any] | None = None
 
-        # After start(), only the thread assigns the rest. Other threads read without a lock,
-        # because the values that they read are replaced rather than mutated.
+        # After start(), only the writer thread assigns the attributes below. Other threads read
+        # them without a lock, because their values are replaced rather than mutated.
         self._saved: VersionVector = {}
         self._saved_metadata: dict[str, Any] | None = None
-        self._abandoned: set[Replica] = set()  # yet to be deleted from the file
+        self._abandoned: set[Replica] = set()  # replicas to delete from the file
         self._error: str | None = None
         self._lag_since = time.monotonic()
         self._resources = contextlib.ExitStack()
@@ -118,7 +126,8 @@ class DataWriter:
         return Status(self._error is None, lag, lag_s, self._error)
 
     def _count_unsaved(self) -> int:
-        saved, vector = self._saved, self._store.vector()
+        saved = self._saved
+        vector = self._store.vector()
         increments = sum(max(0, end - saved.get(replica, 0)) for replica, end in vector.items())
         log_end, _ = self._store.cancellation_log()
         return increments + max(0, log_end - self._saved_cancellations)
@@ -184,7 +193,8 @@ class DataWriter:
         )
         self._abandoned |= garbage.replicas
         metadata = self._pending_metadata
-        self._file.save(changes, garbage, None if metadata is self._saved_metadata else metadata)
+        has_new_metadata = metadata is not self._saved_metadata
+        self._file.save(changes, garbage, metadata if has_new_metadata else None)
         self._file.check_still_linked()
         if self._error is not None:
             log.info("data file recovered: file=%s", self._config.data)
