@@ -23,7 +23,7 @@ log = logging.getLogger("counter.clocks")
 
 MAX_SKEW_S = 60.0  # clocks that differ by more than this disagree
 LOGGED_SKEW_S = 5.0
-READING_ERROR_S = 0.1  # clocks that seem to differ by less may well be identical
+READING_ERROR_S = 0.1  # differences below this are treated as measurement noise
 MAX_ROUND_TRIP_S = 10.0  # a reading is accurate to half its round trip
 EARLIEST_TIME = 1.7e9  # November 2023; a clock that shows less has never been set
 JUMP_PROBATION_S = 3600.0
@@ -55,12 +55,14 @@ class ClusterClock:
         self._lock = threading.Lock()  # guards writes to the attributes below
         self.is_known = wall() > EARLIEST_TIME
         self._offset = wall() - monotonic()
-        self._peer_offsets: dict[str, float] = {}  # by node id
-        self._in_doubt: set[str] = set()  # peers that may be another voter's predecessor
-        self._was_confirmed = False  # several clocks have agreed on _offset
+        self._peer_offsets: dict[str, float] = {}  # keyed by node id
+        # Peers that may have crashed and restarted as another voter; see record().
+        self._possible_duplicates: set[str] = set()
+        self._was_confirmed = False  # whether several clocks have agreed on _offset
         self._has_quorum = False
         self._horizon_offset = min(self._offset, horizon - monotonic())
-        self._trusted_offset = self._horizon_offset  # the horizon stays within MAX_SKEW_S of it
+        # The latest offset to pass probation. The horizon is at most MAX_SKEW_S ahead of it.
+        self._trusted_offset = self._horizon_offset
         self._probation = Probation(self._offset, monotonic())
 
     def now(self) -> float:
@@ -72,7 +74,7 @@ class ClusterClock:
         return max(0.0, self.monotonic() + self._horizon_offset)
 
     def inherit_horizon(self, horizon: float) -> None:
-        """Move the horizon back to that of a peer whose counts this node is taking over."""
+        """Move the horizon back to that of a peer from which this node is getting its counts."""
         with self._lock:
             self._horizon_offset = min(self._horizon_offset, horizon - self.monotonic())
             self._trusted_offset = min(self._trusted_offset, self._horizon_offset)
@@ -94,12 +96,15 @@ class ClusterClock:
         offset = wall_time - (sent_at + now) / 2
         with self._lock:
             if node_id not in self._peer_offsets and not agree(offset, self.wall() - now):
-                # A peer with the same error may be this one's crashed predecessor. They share
-                # a vote until it responds again, so that one machine cannot outvote this one.
+                # The new peer disagrees with our clock. An older peer with the same offset may be
+                # its crashed predecessor, which would give one machine two votes. The two share
+                # a vote until the older peer responds again.
                 readings = self._peer_offsets.items()
-                self._in_doubt |= {id for id, other in readings if agree(offset, other)}
+                self._possible_duplicates |= {
+                    peer_id for peer_id, other in readings if agree(offset, other)
+                }
             self._peer_offsets[node_id] = offset
-            self._in_doubt.discard(node_id)
+            self._possible_duplicates.discard(node_id)
         if abs(self.skew(node_id) - previous_skew) > LOGGED_SKEW_S:
             log.info("peer clock changed: id=%s skew_s=%.1f", node_id, self.skew(node_id))
 
@@ -112,15 +117,17 @@ class ClusterClock:
             active: The ids of the active peers. All other readings are discarded.
             dead_count: The number of dead peers. They have no vote but count towards the
                 quorum, since they may be the majority on the other side of a partition.
-            failing: The ids of the active peers that this node cannot reach. Those whose
-                clocks it has never read count like dead ones.
+            failing: The ids of the active peers that this node cannot reach. If it has never
+                read such a peer's clock, the peer is treated like a dead one.
         """
         own = self.wall() - self.monotonic()
         with self._lock:
             was_known = self.is_known
             readings = self._peer_offsets.items()
-            self._peer_offsets = {id: offset for id, offset in readings if id in active}
-            self._in_doubt.intersection_update(active)
+            self._peer_offsets = {
+                peer_id: offset for peer_id, offset in readings if peer_id in active
+            }
+            self._possible_duplicates.intersection_update(active)
             previous = self._offset
             unread = failing - self._peer_offsets.keys()
             self._count_votes(own, absent=dead_count + len(unread))
@@ -140,7 +147,7 @@ class ClusterClock:
         agreeing = sum(agree(vote, median) for vote in votes)
         self._has_quorum = 2 * agreeing > len(votes) + absent
         if self._was_confirmed and not self._has_quorum:
-            return  # the monotonic clock carries the last agreed time forward
+            return  # keep the last agreed offset, so the monotonic clock advances the time
         self.is_known = 2 * agreeing > len(votes)
         self._was_confirmed = agreeing > 1 and self.is_known
         # Measurement noise must not put nodes with identical clocks in different windows.
@@ -148,9 +155,13 @@ class ClusterClock:
 
     def _peer_votes(self) -> list[float]:
         readings = self._peer_offsets.items()
-        votes = [offset for id, offset in readings if id not in self._in_doubt]
-        for id, offset in readings:
-            if id in self._in_doubt and not any(agree(offset, vote) for vote in votes):
+        votes = [
+            offset for peer_id, offset in readings if peer_id not in self._possible_duplicates
+        ]
+        for peer_id, offset in readings:
+            if peer_id in self._possible_duplicates and not any(
+                agree(offset, vote) for vote in votes
+            ):
                 votes.append(offset)
         return votes
 

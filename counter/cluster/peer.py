@@ -10,19 +10,30 @@ ACTIVE_STATES = (State.ALIVE, State.SUSPECT)
 
 @dataclass(slots=True, eq=False)
 class Peer:
-    """A row of the peer table. Only peers.py modifies it. Times are on the monotonic clock."""
+    """A row of the peer table. Only peers.py modifies it. Times are on the monotonic clock.
+
+    Attributes:
+        address: The address that the peer advertises.
+        state_since: When the peer entered its current state.
+        rank: A random number. The reachable peers with the lowest ranks are the neighbors.
+        heard_at: When this node last got a message from the peer itself, rather than gossip.
+        failing_since: When heartbeats to the peer began to fail; infinity if the last succeeded.
+        has_responded: Whether the peer has ever responded at its advertised address.
+        fallback_address: A seed address that reaches the peer although `address` does not.
+        version: The peer's software version, once known.
+    """
 
     id: str
-    address: str  # as advertised by the peer
+    address: str
     incarnation: int
     state: State
     state_since: float
-    rank: float  # random; in a large cluster, the peers that rank first are the neighbors
+    rank: float
 
-    heard_at: float = -inf  # its latest message to this node; gossip about it does not count
-    failing_since: float = inf  # the first of the current run of failed heartbeats
-    has_responded: bool = False  # at its advertised address
-    fallback_address: str = ""  # a seed address that works although `address` does not
+    heard_at: float = -inf
+    failing_since: float = inf
+    has_responded: bool = False
+    fallback_address: str = ""
     version: str = ""
 
     @property

@@ -22,10 +22,11 @@ class RestartState:
 
     @classmethod
     def capture(cls, members: Sequence[Member], horizon: float) -> "RestartState":
-        """Describe a member list, which starts with this node, as its successor should see it.
+        """Return the state to save, given the member list (starting with this node).
 
-        By then this node has left for good. Its peers are dead until proven otherwise, so a
-        restart cannot hide that one is missing. Any real entry supersedes incarnation 0.
+        This node is saved as left, because the next process has a new id. Its peers are saved
+        as dead, so that a restart cannot hide a missing one. They get incarnation 0, which the
+        first message from a running peer supersedes.
         """
         own, *peers = members
         predecessor = replace(own, incarnation=MAX_INCARNATION, state=State.LEFT)

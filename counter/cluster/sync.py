@@ -28,10 +28,10 @@ def digest_counts(vector: VersionVector, log_digest: str) -> str:
 
 
 class Pager:
-    """The sending end of a transfer: cuts the changes that a peer is missing into pages.
+    """The sending end of a transfer: splits the changes that a peer is missing into pages.
 
-    All pages of a long transfer come from one snapshot. Paging through live state would chase
-    a moving end and, under heavy writes, never finish.
+    All pages of a long transfer come from one snapshot. Under heavy writes, the live state would
+    grow faster than it could be sent.
     """
 
     def __init__(self, store: CounterStore) -> None:
@@ -73,7 +73,7 @@ class Claims:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()  # guards _claims
-        self._claims: dict[Replica, tuple[Transfer, float]] = {}  # the owner and the expiry
+        self._claims: dict[Replica, tuple[Transfer, float]] = {}  # (owner, expiry time)
 
     def admit(self, delta: Delta, transfer: Transfer, now: float) -> bool:
         """Return whether a page may be merged, claiming its replica if more will follow."""
@@ -103,9 +103,12 @@ class Stamps:
     """Issues increasing but unpredictable numbers that expose a forked node. Thread-safe.
 
     A VM restored from a snapshot reuses sequence numbers, which version vectors cannot reveal.
-    So each page with a node's own increments lists the last few stamps issued for that peer,
-    ending with a new one, and the peer remembers the last stamp that it applied. If that one
-    is recent but not in the list, a different copy of the node issued it.
+    To detect this, a node stamps every page that contains its own increments, and lists the
+    previous few stamps too. The receiver remembers the last stamp that it applied.
+
+    Suppose that a node sent stamps 10 and 25 before a snapshot, and 31 afterwards. The restored
+    copy draws a different number, and sends [10, 25, 47]. The receiver's last stamp, 31, is
+    missing from that list, so another copy of the node must have issued it.
     """
 
     def __init__(self, rng: Random) -> None:
@@ -116,7 +119,7 @@ class Stamps:
     def extend(self, recent: list[int]) -> list[int]:
         """Return a peer's recent stamps with a new one appended."""
         with self._lock:
-            # The first stamp is minimal, so that any which a copy has issued counts as recent.
+            # Keep a peer's first stamp low, so that a copy's stamps exceed it and look foreign.
             self._latest += self._rng.randrange(1, 2**20) if recent else 1
             return [*recent, self._latest][-RECENT_STAMPS:]
 
@@ -155,17 +158,17 @@ class SyncState:
         # Sending.
         self.needs_pull = True
         self.pull_goal: PullGoal | None = None  # set while a pull is incomplete
-        self.completed_pull = NO_PULL  # this node has everything that the peer had then
+        self.completed_pull = NO_PULL  # the goal of the last pull that completed
         self.push_cursor = NO_ACK  # where the next push starts; the first pull sets it
-        self._push_goal: VersionVector = {}  # how far pushing has to get
+        self._push_goal: VersionVector = {}  # the sequences that the peer should reach
         self.next_push_at = -inf
         self.writes_pushed = 0  # the number of client writes before the latest push
 
         self._lock = threading.Lock()  # guards writes to the attributes below
-        self.acked: VersionVector = {}  # what the peer is known to have applied
+        self.acked: VersionVector = {}  # the increments that the peer has acknowledged
         self.acked_at = -inf
         self.phase = Phase.JOINING
-        self.agreed_digest = ""  # of the counts that both nodes last acknowledged to each other
+        self.agreed_digest = ""  # the counts digest when the two nodes were last found in sync
         self._log_position = 0
         self._stamp_applied = 0
         self._stamps_sent = stamps.extend([])
@@ -210,15 +213,17 @@ class SyncState:
         """Return the cancellations and the deltas of `replicas` that follow the ack."""
         deltas = self._pagers[direction].next_page(ack, replicas)
         log_end, log_digest = self._store.cancellation_log()
-        start = log_end if ack.log_digest == log_digest else ack.log_position
+        has_same_cancellations = ack.log_digest == log_digest
+        start = log_end if has_same_cancellations else ack.log_position
         cancellations, end = self._store.cancellations_after(start, MAX_PAGE_ITEMS)
         log_has_more = end < log_end
         if log_has_more:
-            deltas = []  # they must not arrive before the cancellations that undo them
+            deltas = []  # increments must not arrive before the cancellations that undo them
         stamps = []
         if any(delta.replica == self._store.replica for delta in deltas):
             with self._lock:
-                stamps = self._stamps_sent = self._stamps.extend(self._stamps_sent)
+                stamps = self._stamps.extend(self._stamps_sent)
+                self._stamps_sent = stamps
         return Page(cancellations, deltas, ack.log_position, end, log_has_more, stamps)
 
     def can_apply(self, page: Page) -> bool:
@@ -274,7 +279,8 @@ class SyncState:
             acked = dict(self.acked)
             for replica, sequence in ack.vector.items():
                 acked[replica] = max(sequence, acked.get(replica, 0))
-            self.acked, self.acked_at = acked, now
+            self.acked = acked
+            self.acked_at = now
             if self.phase is not Phase.STOPPING:
                 self.phase = ack.phase
 
@@ -295,10 +301,12 @@ class SyncState:
             with self._lock:
                 self.acked = theirs
         if covers(ours, goal.vector) and not response.page.log_has_more:
-            self.completed_pull, self.pull_goal = goal, None
+            self.completed_pull = goal
+            self.pull_goal = None
         else:
             self.pull_goal = goal
-        self.push_cursor, self._push_goal = response.ack, ours
+        self.push_cursor = response.ack
+        self._push_goal = ours
         return self.pull_goal is None
 
     def release_snapshots(self) -> None:

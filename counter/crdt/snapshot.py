@@ -1,7 +1,7 @@
 """Snapshots: recent changes, frozen so that they can be sent page by page.
 
-Paging through live state would chase a moving end, because every increment moves its counter
-to the last page. A snapshot copies only references, and builds pages without the store's lock.
+Paging through live state might never finish, because every increment moves its counter to the
+last page. A snapshot copies only references, and builds pages without the store's lock.
 """
 
 import marshal

@@ -26,22 +26,22 @@ from urllib3.exceptions import HTTPError
 from counter.protocol.errors import PeerDown, PeerError, PeerRejected
 from counter.protocol.messages import MAX_MESSAGE_BYTES
 
-logging.getLogger("urllib3").setLevel(logging.ERROR)  # it logs every retry as a warning
+logging.getLogger("urllib3").setLevel(logging.ERROR)  # urllib3 logs every retry as a warning
 
 CONNECT_TIMEOUT_S = 1.0
 # Heartbeats are mostly headers, so leave out the ones that peers do not read.
 OMITTED_HEADERS = dict.fromkeys(("User-Agent", "Accept-Encoding"), urllib3.util.SKIP_HEADER)
 
-# urllib3 creates connections and copies Retry objects itself. This is how they find the
-# channel on whose behalf the current thread is sending.
+# The channel that the current thread is sending on. urllib3 creates the connections and copies
+# the Retry objects itself, so the channel cannot be passed to them as an argument.
 _sending: ContextVar["Channel"] = ContextVar("sending")
 
 
 class BackoffRetry(urllib3.Retry):
     """A Retry that also waits before the first retry, and stops when its channel is aborted.
 
-    The delay starts at `backoff_factor` seconds and doubles up to `max_delay_s`, less up to a
-    quarter as jitter. urllib3 1.26 has no options for the maximum or the jitter.
+    The delay starts at `backoff_factor` seconds and doubles up to `max_delay_s`. Jitter then
+    shortens it by up to 25%. urllib3 1.26 has no options for the maximum or the jitter.
     """
 
     def __init__(self, *, max_delay_s: float = 0.0, **options: Any) -> None:
@@ -56,7 +56,7 @@ class BackoffRetry(urllib3.Retry):
         return min(delay_s, self.max_delay_s) * random.uniform(0.75, 1.0)
 
     def sleep(self, response: object = None) -> None:
-        # Unlike the base class, this ignores Retry-After: a proxy must not park a worker.
+        # Unlike the base class, this ignores Retry-After, which could block a worker for hours.
         _sending.get().pause(self.get_backoff_time())
 
 
@@ -66,7 +66,7 @@ class RetryPolicy:
 
     retry: BackoffRetry
     read_timeout_s: float  # maximum silence during one attempt
-    deadline_s: float  # for all attempts together
+    deadline_s: float  # the time limit for all attempts together
 
 
 @dataclass(frozen=True)
@@ -110,7 +110,8 @@ class Channel:
         self._adapter.max_retries = policy.retry
         # Session.post() would spend as long on cookies, auth and URL parsing as on sending.
         request = requests.PreparedRequest()
-        request.method, request.url = "POST", self._url + path
+        request.method = "POST"
+        request.url = self._url + path
         request.prepare_headers(headers | OMITTED_HEADERS)
         request.prepare_body(body, files=None)
         timeout = (CONNECT_TIMEOUT_S, policy.read_timeout_s)

@@ -16,7 +16,7 @@ from counter.runtime.addresses import parse_address
 MAX_MESSAGE_BYTES = 4_000_000
 MAX_INCARNATION = MAX_SEQUENCE
 
-Id = Annotated[str, REPLICA.fullmatch]  # of a node or a replica
+Id = Annotated[str, REPLICA.fullmatch]  # node ids have the same format as replica ids
 Address = Annotated[str, lambda text: not text or parse_address(text) == text]
 Label = Annotated[str, re.compile("[!-~]{0,40}").fullmatch]
 Natural = Annotated[int, lambda number: 0 <= number <= MAX_SEQUENCE]
@@ -53,13 +53,22 @@ class State(IntEnum):
 
 @dataclass(frozen=True)
 class Member:
-    """An entry in a member list."""
+    """An entry in a member list.
 
-    id: Id  # identifies one process; a restarted node is a new member
-    address: Address  # empty until a node that listens on all interfaces has been contacted
-    incarnation: Natural = 1  # the member increments it to refute a suspicion
+    Attributes:
+        id: Identifies one process, so a restarted node is a new member.
+        address: The advertised HOST:PORT. It is empty until a node that listens on all
+            interfaces has learned its address from its first contact with a peer.
+        incarnation: A number that the member increments to refute a suspicion.
+        state: The member's state, according to the node that sent the list.
+        down_s: The time since the member died or left, so that all nodes remove it together.
+    """
+
+    id: Id
+    address: Address
+    incarnation: Natural = 1
     state: State = State.ALIVE
-    down_s: Natural = 0  # time since it died or left, so that all nodes forget it together
+    down_s: Natural = 0
 
     def supersedes(self, other: "Member") -> bool:
         """Return whether this entry is more recent than another for the same member."""
@@ -111,27 +120,46 @@ class Phase(Enum):
 
 @dataclass(frozen=True)
 class Ack:
-    """What a node has applied, and therefore where its next page should start."""
+    """What a node has applied, which tells its peer where to start the next page.
 
-    vector: dict[Id, Natural]  # in response to a push, only the replicas that were pushed
-    partial: dict[Id, Natural]  # how far each multi-page delta has been received
-    busy: list[Id]  # replicas that another transfer is already delivering
-    log_position: Natural  # how much of the other node's cancellation log has been received
-    log_digest: Label  # of the node's own cancellations
-    stamp: Natural  # of the last page that was applied; see sync.Stamps
+    Attributes:
+        vector: The node's version vector. The ack of a push lists only the pushed replicas.
+        partial: For each multi-page delta in progress, the last sequence received.
+        busy: The replicas to skip, because another transfer is already delivering them.
+        log_position: How much of the peer's cancellation log the node has received.
+        log_digest: A hash of the node's own cancellation log.
+        stamp: The stamp of the last page that the node applied. A peer that never issued this
+            stamp learns that it has been cloned or restored; see cluster.sync.Stamps.
+        phase: Whether the node is joining, ready or stopping.
+    """
+
+    vector: dict[Id, Natural]
+    partial: dict[Id, Natural]
+    busy: list[Id]
+    log_position: Natural
+    log_digest: Label
+    stamp: Natural
     phase: Phase
 
 
 @dataclass(frozen=True)
 class Page:
-    """A bounded part of the changes that another node is missing."""
+    """A bounded part of the changes that another node is missing.
+
+    Attributes:
+        cancellations: The part of the sender's cancellation log from `log_start` to `log_end`.
+        deltas: At most one delta per replica. Empty while `log_has_more` is true.
+        log_has_more: Whether the sender's cancellation log continues after `log_end`.
+        stamps: The sender's most recent stamps, ending with the one for this page. Empty unless
+            the page contains the sender's own increments; see cluster.sync.Stamps.
+    """
 
     cancellations: list[Cancellation]
     deltas: list[Delta]
-    log_start: Natural  # the page covers this range of the sender's cancellation log
+    log_start: Natural
     log_end: Natural
     log_has_more: bool
-    stamps: list[Natural]  # only if the sender's own increments are included; see sync.Stamps
+    stamps: list[Natural]
 
     @property
     def is_empty(self) -> bool:
@@ -157,7 +185,7 @@ class Backlog:
     """What a node still has to pull before it has the cluster's counts."""
 
     peers: dict[Id, Address]
-    has_unreached_seeds: bool  # their ids are unknown, so `peers` cannot list them
+    has_unreached_seeds: bool  # `peers` cannot list those seeds, as their ids are unknown
 
     @property
     def is_empty(self) -> bool:
@@ -175,7 +203,7 @@ class PullResponse:
     page: Page
     ack: Ack
     released: dict[Id, Natural]  # a replica for the requester to adopt, with its last sequence
-    horizon: Seconds  # as in PushRequest
+    horizon: Seconds  # the responding node's expiry horizon
     backlog: Backlog
 
 
@@ -196,12 +224,21 @@ class HandoffRequest(Request[Empty]):
 
 @dataclass(frozen=True)
 class Envelope:
-    """A request or response together with its addressing; see rpc.py."""
+    """A request or response together with its addressing; see rpc.py.
+
+    Attributes:
+        sender: The sender's node id.
+        receiver: The node id that a request is meant for. Empty in a HelloRequest, which any
+            node may respond to, and in responses.
+        number: The request number. In a response, the highest number seen from the caller.
+        message: The request or response. None if the receiver declined the request because it
+            was stale, was meant for another node, or revealed that the receiver is a fork.
+    """
 
     sender: Id
-    receiver: Label  # empty in a HelloRequest and in responses
-    number: Natural  # of the request; in a response, the highest number seen so far
-    message: Any  # None in the response to a request that was misdirected or stale
+    receiver: Label
+    number: Natural
+    message: Any
 
 
 @dataclass(frozen=True)

@@ -1,11 +1,12 @@
-"""Typed calls between nodes, with protection against recorded messages.
+"""Remote procedure calls between nodes, with protection against replay attacks.
 
-Each signed request names the process it is meant for and carries an increasing number. The
-receiver compares it with the highest number seen from that sender at that endpoint:
+Each signed request contains the receiver's node id and an increasing request number. The
+receiver compares that number with the highest one it has seen from the sender at the endpoint:
 
-    higher    a new request
-    equal     a retry: it is processed again, but is no sign of life and repeats no handoff
-    lower     stale: it is not processed
+    higher    A new request.
+    equal     A retry or a replay. The handler runs with `Caller.is_retry` set, and must skip
+              any side effect that is not idempotent.
+    lower     A stale request. The receiver declines it without running the handler.
 """
 
 import threading
@@ -19,8 +20,9 @@ from counter.protocol.errors import PeerError, WrongPeer
 from counter.protocol.messages import Empty, Envelope, HelloRequest, Request, ResponseT
 from counter.protocol.transport import Transport
 
-MAX_TRACKED = 20_000  # (sender, endpoint) pairs; the least recently used is evicted
-MAX_NUMBER = 2**53  # no honest node gets this far, and a dishonest one must not exhaust ours
+MAX_TRACKED = 20_000  # the size of the LRU cache of request numbers
+# Caps the request number that a peer reports, so that a faulty peer cannot overflow our counter.
+MAX_NUMBER = 2**53
 
 RequestT = TypeVar("RequestT", bound=Request[Any])
 
@@ -67,8 +69,8 @@ class Rpc:
             PeerError: The request failed despite the retries that `policy` allows.
         """
         highest_seen = 0
-        # A request is stale if a concurrent one overtook it or this machine was restored from
-        # a snapshot. Either way, sending it again with a higher number is safe.
+        # The peer declines a request as stale if a concurrent one overtook it or this machine
+        # was restored from a snapshot. A second attempt with a higher number resolves both.
         for _ in range(2):
             envelope = Envelope(self.node_id, node_id, self._next_number(highest_seen), request)
             response = self._transport.send(address, envelope, policy)
@@ -94,7 +96,7 @@ class Rpc:
         caller = Caller(request.sender, is_retry=request.number == highest_seen)
         try:
             return self._respond(handler(request.message, caller), request.number)
-        except PeerError:  # the handler cannot serve this caller
+        except PeerError:  # the handler has found that this node is a fork
             return self._decline(request.number)
 
     def _respond(self, message: object, highest_seen: int = 0) -> Envelope:

@@ -1,7 +1,7 @@
 """HMAC-SHA256 signatures (RFC 2104) for peer messages.
 
 A signature covers a digest of the body rather than the body itself. Requests carry that
-digest in a header, so a node can reject a stranger without reading a large body.
+digest in a header, so a node can reject an unauthenticated sender without reading a large body.
 """
 
 import base64

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from counter.protocol.channel import Channel, HttpResponse, RetryPolicy
 from counter.protocol.codec import decode, encode
 from counter.protocol.errors import PeerError, PeerRejected
-from counter.protocol.messages import ENDPOINT_FOR, Envelope
+from counter.protocol.messages import ENDPOINT_FOR, Envelope, HelloRequest
 from counter.protocol.signing import DIGEST_HEADER, SIGNATURE_HEADER, Signer, digest_body
 from counter.runtime.addresses import join_address, split_address
 from counter.runtime.credentials import Certificates
@@ -65,8 +65,9 @@ class Transport:
         self._port = port
         self._server_name = server_name
         self._lock = threading.Lock()  # guards the attributes below
-        self._busy: dict[Channel, float] = {}  # when to abort each, on the monotonic clock
-        self._idle: dict[Channel, float] = {}  # when to close each
+        # Each channel's deadline on the monotonic clock, at which it is aborted or closed.
+        self._busy: dict[Channel, float] = {}
+        self._idle: dict[Channel, float] = {}
         self._is_closed = False
 
     def send(self, address: str, request: Envelope, policy: RetryPolicy) -> Envelope:
@@ -85,7 +86,8 @@ class Transport:
         except PeerError as error:
             self._release(channel, reuse=False)  # a new channel picks up renewed certificates
             # Probes of absent seeds and dead peers are expected to fail and must not alert.
-            if request.receiver or isinstance(error, PeerRejected):
+            is_probe = isinstance(request.message, HelloRequest)
+            if not is_probe or isinstance(error, PeerRejected):
                 self.traffic.add(messages_failed=1)
             raise
         self._release(channel, reuse=True)
@@ -173,7 +175,7 @@ class Transport:
 
 
 def _explain_status(response: HttpResponse) -> PeerError:
-    """Tell a node that rejects this one from a proxy or a node that is only unavailable."""
+    """Return PeerRejected for a configuration mismatch, and PeerError for a transient failure."""
     summary = f"status {response.status}: {response.body[:300].decode(errors='replace').strip()}"
     is_from_node = response.headers.get("content-type") == "application/problem+json"
     if is_from_node and (response.status == 404 or b"token-missing" in response.body):
