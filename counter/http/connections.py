@@ -14,8 +14,8 @@ from time import monotonic
 
 from counter.http.protocol import HttpError, overloaded, stopping
 
-OVERFLOW_SLOTS = 64  # for peers and health checks while every regular slot is busy
-STALL_S = 1.0  # a transfer that has taken this long is first in line for eviction
+OVERFLOW_SLOTS = 64  # these serve peers and health checks while every regular slot is busy
+STALL_S = 1.0  # a transfer that has taken this long is evicted first
 
 # Unlike epoll, poll needs no file descriptor of its own.
 Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
@@ -141,7 +141,8 @@ class ConnectionTable:
         if victim is None:
             return False
         slots.remove(victim)
-        victim.is_overflow = True  # it may already have received a complete request
+        # If a complete request has already arrived, it is treated like one in an overflow slot.
+        victim.is_overflow = True
         victim.interrupt(overloaded())
         return True
 

@@ -153,7 +153,7 @@ def read_head(request_line: bytes, rfile: BufferedIOBase) -> RequestHead:
     if target[0] != "/" and (url := ABSOLUTE_URL.match(target)):  # RFC 9112 section 3.2.2
         headers["host"], target = url[1], f"/{url[2]}"
     path, _, query = target.partition("?")
-    length = _content_length(headers)
+    length = _parse_content_length(headers)
     return RequestHead(method, path, query, version, headers, length, keep_alive)
 
 
@@ -180,7 +180,7 @@ def _parse_header(line: bytes) -> tuple[str, str]:
     return match[1].lower(), match[2].strip(" \t")
 
 
-def _content_length(headers: Mapping[str, str]) -> int | None:
+def _parse_content_length(headers: Mapping[str, str]) -> int | None:
     if "transfer-encoding" in headers:
         if "content-length" in headers:
             raise HttpError(400, "send either Content-Length or Transfer-Encoding, not both")
@@ -281,7 +281,7 @@ def parse_query(query: str, allowed: Collection[str]) -> dict[str, str]:
 
 def format_head(response: Response, now: float) -> bytes:
     """Serialize the status line and headers of a response sent at Unix time `now`."""
-    head = _status_and_date(response.status, now // 1)
+    head = _format_status_and_date(response.status, int(now))
     for name, value in response.headers:
         head += f"{name}: {value}\r\n"
     if response.status == 204:
@@ -292,6 +292,6 @@ def format_head(response: Response, now: float) -> bytes:
 
 
 @lru_cache(maxsize=16)
-def _status_and_date(status: int, second: float) -> str:
+def _format_status_and_date(status: int, second: int) -> str:
     date = formatdate(second, usegmt=True)
     return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nDate: {date}\r\n"

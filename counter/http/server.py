@@ -1,7 +1,7 @@
 """A ThreadingHTTPServer and its request handler.
 
 Each connection has its own thread, so the application may block without delaying other
-clients. Every override says what the standard library does unsafely or not at all.
+clients. The docstring of each overridden method says why the base class is not enough.
 """
 
 import contextlib
@@ -35,15 +35,15 @@ log = logging.getLogger("counter.http")
 throttled_log = ThrottledLog(log, monotonic)
 
 DEADLINE_CHECK_INTERVAL_S = 0.5
-SLOW_ACCEPT_S = 0.001  # several times what an accept takes without contention
-ACCEPTS_PER_YIELD = 10  # busy connections pause for as long as this many slow accepts take
+SLOW_ACCEPT_S = 0.001  # an accept that takes longer has been waiting for the GIL
+ACCEPTS_PER_YIELD = 10  # busy connections then pause for the duration of this many accepts
 MAX_YIELD_S = 0.1
 LINGER_S = 1.0
 SHORTAGE_PAUSE_S = 0.002  # lets an evicted connection release its thread and descriptor
 TLS_HANDSHAKE = 0x16  # the first byte that a TLS client sends
 
-# Called concurrently, before the body is read, so that rejecting a request costs nothing for
-# its body. If the application does not call read_body(), the connection is closed.
+# The application is called from many threads, before the body is read, so it can reject a request
+# without reading it. If it does not call read_body(), the connection is closed.
 Application = Callable[[RequestHead, "RequestHandler"], Response]
 
 
@@ -77,7 +77,7 @@ class Server(ThreadingHTTPServer):
         if host == "::" and not socket.has_dualstack_ipv6():
             host = "0.0.0.0"
         addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        self.address_family, _, _, _, address = min(addresses)  # prefers IPv4
+        self.address_family, _, _, _, address = min(addresses)  # AF_INET sorts before AF_INET6
         super().__init__((str(address[0]), port), RequestHandler)
         self.host = str(self.server_address[0])
         self.port = int(self.server_address[1])
@@ -109,7 +109,7 @@ class Server(ThreadingHTTPServer):
         if self.server_address[0] == "::":
             self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, False)
         TCPServer.server_bind(self)
-        self.socket.setblocking(False)  # so that stop() can empty the backlog
+        self.socket.setblocking(False)  # lets stop() empty the backlog without blocking
 
     def get_request(self) -> tuple[socket.socket, Any]:
         """Accept a connection. The base class would spin when file descriptors run out."""
@@ -185,7 +185,7 @@ class RequestHandler(BaseHTTPRequestHandler):
     server: Server
     rfile: BufferedReader
     raw_requestline: bytes
-    _head: RequestHead  # of the current request
+    _head: RequestHead  # the current request's method, path and headers
     _has_unread_body: bool
 
     def setup(self) -> None:
@@ -268,12 +268,13 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def respond(self) -> None:
         """Pass the current request to the application and send its response."""
-        head, slot = self._head, self.slot
+        head = self._head
+        slot = self.slot
         slot.enter(Phase.HANDLING)
         response = self.server.application(head, self)
         if (
             not head.keep_alive
-            or self._has_unread_body  # it would be mistaken for the next request
+            or self._has_unread_body  # the body would be parsed as the next request
             or slot.is_streaming
             or slot.is_overflow
             or slot.interruption

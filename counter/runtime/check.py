@@ -8,8 +8,8 @@ import urllib3
 from counter.runtime.addresses import join_address
 from counter.runtime.config import Config, Parser, parse_arguments, seconds
 
-TIMEOUT_S = 5.0  # per probe
-INTERVAL_S = 0.2  # between probes
+PROBE_TIMEOUT_S = 5.0
+PROBE_INTERVAL_S = 0.2
 
 
 def run_check(arguments: list[str]) -> None:
@@ -39,7 +39,7 @@ def run_check(arguments: list[str]) -> None:
         except OSError:
             if time.monotonic() >= deadline:
                 raise
-        time.sleep(INTERVAL_S)
+        time.sleep(PROBE_INTERVAL_S)
 
 
 def probe(config: Config, path: str) -> str:
@@ -50,13 +50,13 @@ def probe(config: Config, path: str) -> str:
     if config.tls_cert:
         scheme = "https"
         session.cert = (config.tls_cert, config.tls_key)
-        # A node whose certificate has expired still counts, so nothing should restart it.
+        # Restarting a node would not fix an expired certificate, so do not fail the probe for one.
         session.verify = False
         urllib3.disable_warnings()
     host = "127.0.0.1" if config.host in ("::", "0.0.0.0") else config.host
     url = f"{scheme}://{join_address(host, config.port)}{path}"
     try:
-        response = session.get(url, headers={"Host": "localhost"}, timeout=TIMEOUT_S)
+        response = session.get(url, headers={"Host": "localhost"}, timeout=PROBE_TIMEOUT_S)
     except requests.RequestException as error:
         raise OSError(f"no response from {url} ({type(error).__name__})") from None
     body = response.text.strip()

@@ -222,7 +222,7 @@ class Config:
 
     fsync: str = Group.OPERATIONS.option(
         "always",
-        "when to flush --data to disk; never risks recent writes on power loss",
+        "whether commits wait for the disk; with 'never', a power failure can undo them",
         choices=["always", "never"],
     )
     log_level: str = Group.OPERATIONS.option(

@@ -113,7 +113,7 @@ class Certificates:
     def _file_versions(self) -> list[tuple[int, int]]:
         versions = []
         for path in (self._config.tls_cert, self._config.tls_key, self._config.tls_ca):
-            with contextlib.suppress(OSError):  # it may be missing while it is being replaced
+            with contextlib.suppress(OSError):  # a file may be missing during renewal
                 status = os.stat(path)
                 versions.append((status.st_mtime_ns, status.st_mode))
         return versions

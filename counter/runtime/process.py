@@ -63,12 +63,13 @@ class Supervisor:
             signal.signal(SIGHUP, self._on_signal)
 
     def wait(self, reload: Callable[[], None] | None, progress: Callable[[], object]) -> None:
-        """Block until a stop signal arrives. A further one will then exit immediately.
+        """Block until a stop signal arrives. After that, a second signal exits immediately.
 
         Args:
             reload: Called on SIGHUP. If None, SIGHUP is a stop signal, except under nohup.
-            progress: Returns a value that keeps changing while the accept loop runs. That
-                loop hangs in Thread.start() if a new thread runs out of memory early enough.
+            progress: Returns a value that keeps changing while the accept loop runs. This
+                detects a hang in Thread.start(), which waits forever if the new thread runs out
+                of memory before it can signal that it has started.
 
         Raises:
             ThreadFailure: A thread raised an exception, or `progress` stopped changing.

@@ -134,7 +134,7 @@ class Sweeper:
 
 @contextlib.contextmanager
 def _logging_bugs() -> Iterator[None]:
-    """Log a bug and carry on: if it made every node exit, the counts would be lost."""
+    """Log an exception and continue, because a bug that stopped every node would lose counts."""
     try:
         yield
     except MemoryError:
