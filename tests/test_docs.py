@@ -170,9 +170,14 @@ def test_all_alerts_are_documented():
 
 def test_every_guarantee_cites_an_existing_test():
     source = "".join(path.read_text() for path in ROOT.glob("tests/**/test_*.py"))
-    cited = set(re.findall(r"`(test_\w+)`", read("docs/guarantees.md")))
-    assert cited
-    assert cited <= set(re.findall(r"def (test_\w+)", source))
+    existing = set(re.findall(r"def (test_\w+)", source))
+    # Each guarantee starts with a paragraph in bold.
+    _introduction, *guarantees = read("docs/guarantees.md").split("\n\n**")
+    assert guarantees
+    for guarantee in guarantees:
+        cited = set(re.findall(r"`(test_\w+)`", guarantee))
+        assert cited, f"no test is cited for: {guarantee}"
+        assert cited <= existing
 
 
 def find_anchors(path):
