@@ -2,10 +2,10 @@
 
 // To keep the load low, requests are sequential, limited to two per second, and paused while the
 // tab is hidden.
-const PAUSE_MS = 500;
+const MIN_PAUSE_MS = 500;
 const TIMEOUT_MS = 4000;
 const STATUS_INTERVAL_MS = 1900; // problems must show within two seconds
-const READINESS_INTERVAL_MS = 2000; // until the node is ready
+const READINESS_INTERVAL_MS = 2000; // polled only until the node is ready
 const WINDOWS_INTERVAL_MS = 3000;
 const LIST_INTERVAL_MS = 2500;
 const LONG_LIST_INTERVAL_MS = 120000;
@@ -15,23 +15,24 @@ const LIMITS_INTERVAL_MS = 300000;
 
 const PAGE_SIZE = 1000; // counters per response
 const MAX_NAMES = 10000; // above this, only the largest counters are loaded
-const LONG_LIST = 200;
-const MAX_ROWS = 50; // per page
+const LONG_LIST_SIZE = 200; // longer lists use the LONG_ intervals
+const ROWS_PER_PAGE = 50;
 
 const STEP_S = 10; // the node's sampling interval
 const MAX_HISTORIES = 500; // the node samples this many recently changed counters
 const RATE_STEPS = 6; // rates and sparklines cover the last minute
 
-const DEFAULT_KEEP = 60; // past windows
+const DAY_S = 86400;
+const DEFAULT_KEEP = 60; // the number of past windows that a node retains
 const UNITS = {
   s: {seconds: 1, name: "seconds", defaultBars: 60},
   m: {seconds: 60, name: "minutes", defaultBars: 60},
   h: {seconds: 3600, name: "hours", defaultBars: 24},
-  d: {seconds: 86400, name: "days", defaultBars: 30},
-  w: {seconds: 7 * 86400, name: "weeks", defaultBars: 12},
-  mo: {seconds: 30 * 86400, name: "months", defaultBars: 12}, // approximate; for sorting and labels
+  d: {seconds: DAY_S, name: "days", defaultBars: 30},
+  w: {seconds: 7 * DAY_S, name: "weeks", defaultBars: 12},
+  mo: {seconds: 30 * DAY_S, name: "months", defaultBars: 12}, // approximate; for sorting and labels
 };
-const CURRENT = {
+const CURRENT_LABELS = {
   "1s": "this second", "1m": "this minute", "1h": "this hour",
   "1d": "today", "1w": "this week", "1mo": "this month",
 };
@@ -44,9 +45,9 @@ function create(tag, properties = {}, ...children) {
   return element;
 }
 
-function createButton(text, run, properties = {}) {
+function createButton(text, onClick, properties = {}) {
   const button = create("button", {type: "button", ...properties}, text);
-  button.addEventListener("click", run);
+  button.addEventListener("click", onClick);
   return button;
 }
 
@@ -71,11 +72,11 @@ function setChildren(parent, children) {
 // Counts can exceed Number.MAX_SAFE_INTEGER. Such numbers are tagged with a NUL, which no name can
 // contain, and revived as BigInts.
 function parseJson(text) {
-  const textOrNumber = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g;
-  const mark = part => /^-?\d{16,}$/.test(part) ? `"\\u0000${part}"` : part;
-  return JSON.parse(text.replace(textOrNumber, mark), (_, value) => {
-    const isLong = typeof value === "string" && value[0] === "\0";
-    return isLong ? BigInt(value.slice(1)) : value;
+  const stringOrNumber = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g;
+  const tag = token => /^-?\d{16,}$/.test(token) ? `"\\u0000${token}"` : token;
+  return JSON.parse(text.replace(stringOrNumber, tag), (_, value) => {
+    const isTagged = typeof value === "string" && value.startsWith("\0");
+    return isTagged ? BigInt(value.slice(1)) : value;
   });
 }
 
@@ -83,14 +84,14 @@ const formatCount = count => count.toLocaleString("en");
 const formatAmount = amount => amount < 0 ? formatCount(amount) : `+${formatCount(amount)}`;
 
 // Format a number compactly, such as 12.3K.
-function shorten(number) {
+function formatCompact(number) {
   const notation = Math.abs(number) < 1e15 ? "compact" : "scientific";
   return number.toLocaleString("en", {notation, maximumSignificantDigits: 3});
 }
 
 function formatRate(perSecond) {
   const isSlow = perSecond !== 0 && Math.abs(perSecond) < .05;
-  return isSlow ? `${shorten(perSecond * 3600)}/h` : `${shorten(perSecond)}/s`;
+  return isSlow ? `${formatCompact(perSecond * 3600)}/h` : `${formatCompact(perSecond)}/s`;
 }
 
 function formatDuration(seconds) {
@@ -117,6 +118,6 @@ function parseSeries(name) {
     name, base, width, unit: UNITS[unit],
     seconds: count * UNITS[unit].seconds,
     keep: Number(keep ?? DEFAULT_KEEP),
-    current: CURRENT[width] ?? `this ${width} window`,
+    currentLabel: CURRENT_LABELS[width] ?? `this ${width} window`,
   };
 }

@@ -3,14 +3,14 @@
 let isEditing = false; // editing is opt-in, per tab
 
 function showPermissions() {
-  const mayWrite = own?.may_write ?? false;
+  const mayWrite = localNode?.may_write ?? false;
   isEditing &&= mayWrite;
-  byId("read-only").hidden = own === null || mayWrite;
+  byId("read-only").hidden = localNode === null || mayWrite;
   byId("edit").hidden = !mayWrite;
   byId("edit").disabled = isOffline;
   byId("edit").ariaPressed = String(isEditing);
-  byId("writing").hidden = !isEditing || !selected || isOffline;
-  byId("set").hidden = range.series !== undefined; // windowed counters cannot be reset
+  byId("writing").hidden = !isEditing || !selectedName || isOffline;
+  byId("set").hidden = chartRange.series !== undefined; // windowed counters cannot be reset
 }
 
 function toggleEditing() {
@@ -20,15 +20,15 @@ function toggleEditing() {
 }
 
 // Send a write, retrying under one idempotency key until the outcome is known.
-async function change(path) {
+async function sendWrite(path) {
   const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
   const options = {method: "POST", headers: {"Idempotency-Key": key}};
   for (let waitMs = 1000; ; waitMs = Math.min(2 * waitMs, 8000)) {
     try {
       return await request(path, options);
     } catch (error) {
-      const mayHaveCounted = [0, 500, 502, 504].includes(error.status);
-      if (!mayHaveCounted) throw error;
+      const isOutcomeUnknown = [NO_RESPONSE, 500, 502, 504].includes(error.status);
+      if (!isOutcomeUnknown) throw error;
     }
     showToast("No response yet. Retrying…");
     await new Promise(resolve => setTimeout(resolve, waitMs));
@@ -37,7 +37,7 @@ async function change(path) {
 
 async function increment(name, amount) {
   try {
-    const {count} = await change(`increment/${encodeName(name)}?amount=${amount}`);
+    const {count} = await sendWrite(`increment/${encodeName(name)}?amount=${amount}`);
     showNewValue(name, count);
     const undo = createButton("Undo", () => increment(name, -amount));
     showToast(`${name} ${formatAmount(amount)}`, undo);
@@ -47,10 +47,10 @@ async function increment(name, amount) {
 }
 
 function showNewValue(name, count) {
-  values.set(name, count);
-  if (name === selected) selectedValue = count;
+  counterValues.set(name, count);
+  if (name === selectedName) selectedValue = count;
   showCounters();
-  showSelected();
+  showSelection();
   runNow(loadWindows);
 }
 
@@ -62,7 +62,7 @@ function readInteger(input) {
 
 function addAmount() {
   const amount = readInteger(byId("amount"));
-  if (amount) increment(range.series?.name ?? selected, amount);
+  if (amount) increment(chartRange.series?.name ?? selectedName, amount);
   else showToast("Enter a non-zero integer.");
 }
 
@@ -71,42 +71,43 @@ function showAmount() {
   setText(byId("add"), amount ? formatAmount(amount) : "Add");
 }
 
-let runConfirmed = null;
+let confirmedAction = null;
 
 // Ask for confirmation before an irreversible action.
-function confirmFirst(text, label, run, needsNumber = false) {
+function askToConfirm(text, label, action, {needsNumber = false} = {}) {
   setText(byId("question-text"), text);
   setText(byId("confirm"), label);
   byId("new-value").hidden = !needsNumber;
   byId("new-value").value = "0";
-  runConfirmed = run;
+  confirmedAction = action;
   byId("question").showModal();
 }
 
-async function confirm() {
+async function runConfirmedAction() {
   byId("question").close();
   try {
-    await runConfirmed();
+    await confirmedAction();
   } catch (error) {
     showToast(error.message);
   }
 }
 
 function askToSet() {
-  const name = selected;
-  const text = `${name} is currently ${formatCount(findValue())}. Setting it cannot be undone.`;
-  confirmFirst(text, "Set", async () => {
+  const name = selectedName;
+  const value = formatCount(getHeadlineValue());
+  const text = `${name} is currently ${value}. Setting it cannot be undone.`;
+  askToConfirm(text, "Set", async () => {
     const number = readInteger(byId("new-value"));
     if (number === null) return showToast("Enter an integer.");
-    const {count} = await change(`reset/${encodeName(name)}?to=${number}`);
+    const {count} = await sendWrite(`reset/${encodeName(name)}?to=${number}`);
     showNewValue(name, count);
-    showToast(`${name} is ${formatCount(count)}`);
-  }, true);
+    showToast(`${name} set to ${formatCount(count)}`);
+  }, {needsNumber: true});
 }
 
 function askToForget(peer) {
   const text = `Remove ${peer.address} from the cluster? Only do this if it will not come back.`;
-  confirmFirst(text, "Remove", async () => {
+  askToConfirm(text, "Remove", async () => {
     await request(`peers/${encodeURIComponent(peer.id)}/forget`, {method: "POST"});
     runNow(loadStatus);
   });

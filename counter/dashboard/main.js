@@ -2,13 +2,13 @@
 
 function askForToken() {
   const rejected = "That token is invalid or has been revoked.";
-  setText(byId("sign-in-why"), token ? rejected : "This node requires a token.");
+  setText(byId("sign-in-prompt"), apiToken ? rejected : "This node requires a token.");
   byId("sign-in").hidden = false;
   document.querySelector("main").hidden = true;
 }
 
-function useToken(text) {
-  token = text;
+function reloadWithToken(text) {
+  apiToken = text;
   sessionStorage.setItem(TOKEN_KEY, text);
   location.reload();
 }
@@ -20,12 +20,12 @@ function setTheme(scheme) {
 }
 
 function moveInList(step) {
-  const picks = [...document.querySelectorAll(".pick")];
-  const index = picks.indexOf(document.activeElement) + step;
-  picks[Math.max(0, Math.min(picks.length - 1, index))]?.focus();
+  const buttons = [...document.querySelectorAll(".pick")];
+  const index = buttons.indexOf(document.activeElement) + step;
+  buttons[Math.max(0, Math.min(buttons.length - 1, index))]?.focus();
 }
 
-const KEYS = {
+const SHORTCUTS = {
   "/": () => byId("filter").focus(),
   "?": () => byId("help").showModal(),
   j: () => moveInList(1),
@@ -35,10 +35,10 @@ const KEYS = {
 
 function handleKey(event) {
   const isTyping = event.target.matches("input, select") || document.querySelector("dialog[open]");
-  const isShortcut = event.ctrlKey || event.metaKey || event.altKey;
-  if (isTyping || isShortcut || !KEYS[event.key]) return;
+  const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
+  if (isTyping || hasModifier || !SHORTCUTS[event.key]) return;
   event.preventDefault();
-  KEYS[event.key]();
+  SHORTCUTS[event.key]();
 }
 
 function listen(id, type, handler) {
@@ -46,35 +46,35 @@ function listen(id, type, handler) {
 }
 
 listen("filter", "input", () => {
-  sortAgain();
-  if (hasTooMany) runNow(loadCounters);
+  resetList();
+  if (isListTruncated) runNow(loadCounters);
 });
-listen("order", "change", sortAgain);
-listen("new", "click", sortAgain);
+listen("order", "change", resetList);
+listen("new", "click", resetList);
 listen("previous", "click", () => turnPage(-1));
 listen("next", "click", () => turnPage(1));
 listen("ranges", "click", event => {
   selectRange(event.target.textContent);
   runNow(loadWindows);
 });
-listen("plot", "pointermove", pointByMouse);
-listen("plot", "pointerdown", pointByMouse);
+listen("plot", "pointermove", handleChartPointer);
+listen("plot", "pointerdown", handleChartPointer);
 listen("plot", "pointerleave", () => {
-  hovered = null;
+  hoveredIndex = null;
   showHovered();
 });
-listen("plot", "keydown", pointByKey);
+listen("plot", "keydown", handleChartKey);
 listen("edit", "click", toggleEditing);
 listen("amount", "input", showAmount);
 listen("add", "click", addAmount);
 listen("set", "click", askToSet);
-listen("confirm", "click", confirm);
+listen("confirm", "click", runConfirmedAction);
 listen("cancel", "click", () => byId("question").close());
 listen("sign-in", "submit", event => {
   event.preventDefault();
-  useToken(byId("token").value.trim());
+  reloadWithToken(byId("token").value.trim());
 });
-listen("sign-out", "click", () => useToken(""));
+listen("sign-out", "click", () => reloadWithToken(""));
 listen("theme", "change", event => setTheme(event.target.value));
 addEventListener("keydown", handleKey);
 addEventListener("hashchange", readHash);
@@ -82,11 +82,11 @@ document.addEventListener("visibilitychange", poll);
 new ResizeObserver(showChart).observe(byId("plot"));
 
 setTheme(localStorage.getItem("theme") ?? "light dark");
-byId("sign-out").hidden = token === "";
+byId("sign-out").hidden = apiToken === "";
 byId("theme").hidden = false;
-byId("links").hidden = token !== ""; // plain links cannot carry the token
-const wide = matchMedia("(min-width: 801px)");
-const foldNodes = () => { byId("nodes").open = wide.matches; };
-wide.addEventListener("change", foldNodes);
-foldNodes();
+byId("links").hidden = apiToken !== ""; // plain links cannot carry the token
+const wideScreen = matchMedia("(min-width: 801px)");
+const foldNodeList = () => { byId("nodes").open = wideScreen.matches; };
+wideScreen.addEventListener("change", foldNodeList);
+foldNodeList();
 readHash();

@@ -1,24 +1,25 @@
 // Cluster status, limits and the problem banner.
 
-let own = null; // this node's entry in GET /peers
+let localNode = null; // this node's entry in GET /peers
 let peers = [];
 let readinessError = null; // the /readyz error while the node is joining or shutting down
 let limits = []; // {name, size, limit, option}
-let memory = ""; // formatted resident memory
+let memoryText = "";
 let isOffline = false; // the last request failed
-let respondedAt = Date.now();
+let lastResponseAt = Date.now();
 
 // Load the member list and the selected counter's value.
 async function loadStatus() {
-  const requested = selected;
+  const requested = selectedName;
   const query = requested ? `?count=${encodeURIComponent(requested)}` : "";
   const response = await request(`peers${query}`);
-  if (own?.id !== response.self.id) setDue(loadReadiness, 0); // the node has restarted
-  own = response.self;
+  const hasRestarted = localNode?.id !== response.self.id;
+  if (hasRestarted) setDue(loadReadiness, IMMEDIATELY);
+  localNode = response.self;
   peers = response.peers;
   peers.sort((one, other) => one.address < other.address ? -1 : 1);
   showStatus();
-  if (!requested || requested !== selected) return;
+  if (!requested || requested !== selectedName) return;
   selectedValue = response.count;
   showValue();
 }
@@ -39,14 +40,14 @@ async function loadLimits() {
   const metrics = {};
   for (const [, name, value] of text.matchAll(/^(\w+) (\S+)$/gm)) metrics[name] = Number(value);
   const bytes = metrics.process_resident_memory_bytes;
-  if (bytes) memory = ` · ${Math.round(bytes / 1e6)} MB`;
+  if (bytes) memoryText = ` · ${Math.round(bytes / 1e6)} MB`;
   limits = [];
   for (const [metric, limit] of Object.entries(metrics)) {
-    const [, thing] = /^counter_(.*)_limit$/.exec(metric) ?? [];
-    if (!thing) continue;
-    const name = thing.replaceAll("_", " ");
-    const option = `--max-${thing.replaceAll("_", "-")}`;
-    limits.push({name, size: metrics[`counter_${thing}`], limit, option});
+    const [, resource] = /^counter_(.*)_limit$/.exec(metric) ?? [];
+    if (!resource) continue;
+    const name = resource.replaceAll("_", " ");
+    const option = `--max-${resource.replaceAll("_", "-")}`;
+    limits.push({name, size: metrics[`counter_${resource}`], limit, option});
   }
   showLimits();
 }
@@ -57,38 +58,40 @@ function showStatus() {
   showPermissions();
 }
 
-const isDown = node => node === own ? isOffline : node.state === "lost";
-const portOf = node => (node.address ?? "").split(":").at(-1);
+const isDown = node => node === localNode ? isOffline : node.state === "lost";
+const getPort = node => (node.address ?? "").split(":").at(-1);
 
 // Return a node's display name, omitting the port if all nodes share it.
-function nameNode(node) {
-  const hasSamePort = peers.length > 0 && peers.every(peer => portOf(peer) === portOf(own));
+function formatNodeName(node) {
+  const hasSamePort = peers.length > 0 && peers.every(peer => getPort(peer) === getPort(localNode));
   if (!node.address) return "this node";
   return hasSamePort ? node.address.replace(/:\d+$/, "") : node.address;
 }
 
 // Link to a node's dashboard, unless a proxy is involved: the browser may then be unable to reach
 // nodes directly.
-function linkNode(node) {
+function createNodeLink(node) {
   const port = location.port || {"http:": "80", "https:": "443"}[location.protocol];
-  if (node === own || portOf(own) !== port) return nameNode(node);
+  if (node === localNode || getPort(localNode) !== port) return formatNodeName(node);
   const href = `${location.protocol}//${node.address}/${location.hash}`;
-  return create("a", {href}, nameNode(node));
+  return create("a", {href}, formatNodeName(node));
 }
 
 function describeNode(node) {
-  if (node !== own) return describePeer(node);
+  if (node !== localNode) return describePeer(node);
   if (isOffline) return "unreachable";
-  if (!own.data) return "in memory only";
-  if (!own.data.ok) return "not saved";
-  return own.data.lag_s > 1 ? `${formatCount(own.data.lag_increments)} unsaved` : "saved";
+  const {data} = localNode;
+  if (!data) return "in memory only";
+  if (!data.ok) return "not saved";
+  return data.lag_s > 1 ? `${formatCount(data.lag_increments)} unsaved` : "saved";
 }
 
 function describePeer(peer) {
-  const facts = ["in sync"];
-  if (peer.unconfirmed > 0) facts[0] = `${formatCount(peer.unconfirmed)} behind`;
-  if (isDown(peer)) facts[0] = `down since ${formatClock(Date.now() - peer.silent_s * 1000)}`;
-  if (peer.version && peer.version !== own.version) facts.push(peer.version);
+  let state = "in sync";
+  if (isDown(peer)) state = `down since ${formatClock(Date.now() - peer.silent_s * 1000)}`;
+  else if (peer.unconfirmed > 0) state = `${formatCount(peer.unconfirmed)} behind`;
+  const facts = [state];
+  if (peer.version && peer.version !== localNode.version) facts.push(peer.version);
   const skew = formatDuration(Math.abs(peer.skew_s));
   if (peer.skew_s > 1) facts.push(`clock ${skew} ahead`);
   if (peer.skew_s < -1) facts.push(`clock ${skew} behind`);
@@ -96,41 +99,42 @@ function describePeer(peer) {
 }
 
 function showNodes() {
-  const lost = peers.filter(isDown);
-  const nodes = [own, ...lost, ...peers.filter(peer => !isDown(peer))];
-  setText(byId("cluster"), own.cluster);
+  const down = peers.filter(isDown);
+  const nodes = [localNode, ...down, ...peers.filter(peer => !isDown(peer))];
+  setText(byId("cluster"), localNode.cluster);
   setChildren(byId("pills"), nodes.map(createPill));
   if (!byId("node-list").querySelector(":focus")) {
     byId("node-list").replaceChildren(...nodes.map(createNodeRow));
   }
   let summary = `${nodes.length}, all alive`;
-  if (lost.length > 0) summary = `${nodes.length}, ${lost.length} down`;
+  if (down.length > 0) summary = `${down.length} of ${nodes.length} down`;
   if (peers.length === 0) summary = "standalone";
   setText(byId("summary"), summary);
-  setText(byId("about"), `${own.version} · up ${formatDuration(own.uptime_s)}${memory}`);
-  byId("about").title = `node ${own.id}`;
+  const uptime = formatDuration(localNode.uptime_s);
+  setText(byId("about"), `${localNode.version} · up ${uptime}${memoryText}`);
+  byId("about").title = `node ${localNode.id}`;
 }
 
 function createPill(node) {
   const pill = create("li", {className: isDown(node) ? "down" : ""});
-  pill.append(create("span", {className: "dot"}), linkNode(node));
-  if (node === own) pill.append(create("small", {}, "this node"));
+  pill.append(create("span", {className: "dot"}), createNodeLink(node));
+  if (node === localNode) pill.append(create("small", {}, "this node"));
   return pill;
 }
 
 function createNodeRow(node) {
   const row = createPill(node);
   row.append(create("span", {className: "push"}, describeNode(node)));
-  if (node !== own && isDown(node) && own.may_write && !isOffline) {
+  if (node !== localNode && isDown(node) && localNode.may_write && !isOffline) {
     row.append(createButton("Remove", () => askToForget(node)));
   }
   return row;
 }
 
 function showLimits() {
-  const near = limits.filter(({size, limit}) => size > limit / 2);
-  byId("limits").hidden = near.length === 0;
-  byId("limit-list").replaceChildren(...near.map(createLimitRow));
+  const halfFull = limits.filter(({size, limit}) => size > limit / 2);
+  byId("limits").hidden = halfFull.length === 0;
+  byId("limit-list").replaceChildren(...halfFull.map(createLimitRow));
 }
 
 function createLimitRow({name, size, limit, option}) {
@@ -141,23 +145,24 @@ function createLimitRow({name, size, limit, option}) {
   return row;
 }
 
-let problem = null; // {title, text}
+let shownProblem = null; // {title, text}
 
 // Return the most severe problem, or null.
 function findProblem() {
-  const lost = peers.filter(isDown);
+  const down = peers.filter(isDown);
   const full = limits.find(({size, limit}) => size >= limit);
   if (isOffline) {
-    const silence = formatDuration((Date.now() - respondedAt) / 1000);
+    const silence = formatDuration((Date.now() - lastResponseAt) / 1000);
     const text = `This node has not responded for ${silence}. Showing the last known values.`;
     return {title: "unreachable", text};
   }
-  if (own.data && !own.data.ok) {
+  if (localNode.data && !localNode.data.ok) {
     const text = "New increments are in memory only and would not survive a full cluster restart.";
-    return {title: "not saved", text: `Cannot write the data file: ${own.data.error}. ${text}`};
+    const cause = `Cannot write the data file: ${localNode.data.error}.`;
+    return {title: "not saved", text: `${cause} ${text}`};
   }
   if (readinessError) return {title: "not ready", text: describeReadiness()};
-  if (lost.length > 0) return {title: `${lost.length} down`, text: describeDown(lost)};
+  if (down.length > 0) return {title: `${down.length} down`, text: describeDownPeers(down)};
   if (full) {
     const text = `This node has reached its limit of ${formatCount(full.limit)} ${full.name}.`;
     return {title: "limit reached", text: `${text} Raise it with ${full.option}.`};
@@ -171,27 +176,27 @@ function describeReadiness() {
   return `${text}.`;
 }
 
-function describeDown(lost) {
-  const silence = formatDuration(Math.min(...lost.map(peer => peer.silent_s)));
-  let names = new Intl.ListFormat("en").format(lost.map(nameNode));
-  if (lost.length > 3) names = `${lost.length} nodes`;
-  const text = `${names} ${lost.length === 1 ? "has" : "have"} been unreachable for ${silence}.`;
-  if (lost.length === peers.length) {
+function describeDownPeers(down) {
+  const silence = formatDuration(Math.min(...down.map(peer => peer.silent_s)));
+  let names = new Intl.ListFormat("en").format(down.map(formatNodeName));
+  if (down.length > 3) names = `${down.length} nodes`;
+  const text = `${names} ${down.length === 1 ? "has" : "have"} been unreachable for ${silence}.`;
+  if (down.length === peers.length) {
     return `${text} This node has no live peers and may be partitioned. It keeps counting.`;
   }
   return `${text} Counting continues, and nodes catch up when they return.`;
 }
 
 function showProblem() {
-  const before = problem?.title;
-  problem = findProblem();
-  placeProblem();
-  if (problem) {
-    const others = peers.filter(peer => !isDown(peer)).slice(0, 3);
-    const links = others.flatMap(peer => [" Open ", linkNode(peer), "."]);
+  const oldTitle = shownProblem?.title;
+  shownProblem = findProblem();
+  placeBanner();
+  if (shownProblem) {
+    const livePeers = peers.filter(peer => !isDown(peer)).slice(0, 3);
+    const links = livePeers.flatMap(peer => [" Open ", createNodeLink(peer), "."]);
     // Announce each problem once, even though its duration keeps changing.
-    byId("problem").ariaLive = problem.title === before ? "off" : "assertive";
-    setChildren(byId("problem"), [problem.text, ...isOffline ? links : []]);
+    byId("problem").ariaLive = shownProblem.title === oldTitle ? "off" : "assertive";
+    setChildren(byId("problem"), [shownProblem.text, ...isOffline ? links : []]);
   }
   document.body.classList.toggle("stale", isOffline || readinessError !== null);
   showTitle();
@@ -199,41 +204,41 @@ function showProblem() {
 
 // Show or hide the banner without moving the row under the pointer: if necessary, overlay the
 // header or leave the banner's space blank.
-function placeProblem() {
-  const box = byId("problem");
-  const isFloating = box.hidden || box.classList.contains("floating");
+function placeBanner() {
+  const banner = byId("problem");
+  const isFloating = banner.hidden || banner.classList.contains("floating");
   const mayMoveRows = !isListFrozen();
-  box.hidden = problem === null && (mayMoveRows || isFloating);
-  box.classList.toggle("floating", !mayMoveRows && isFloating);
-  box.classList.toggle("blank", problem === null);
+  banner.hidden = shownProblem === null && (mayMoveRows || isFloating);
+  banner.classList.toggle("floating", !mayMoveRows && isFloating);
+  banner.classList.toggle("blank", shownProblem === null);
 }
 
 function showTitle() {
-  const cluster = own?.cluster ?? "Counter";
-  const value = `${byId("value").textContent} ${selected || "total"}`;
-  document.title = `${problem ? `! ${problem.title}` : value} · ${cluster}`;
-  const color = problem ? "%23b45309" : "%230b6b52";
-  const sign = problem ? "M8 3v6M8 11v2" : "M8 4v8M4 8h8";
+  const cluster = localNode?.cluster ?? "Counter";
+  const value = `${byId("value").textContent} ${selectedName || "total"}`;
+  document.title = `${shownProblem ? `! ${shownProblem.title}` : value} · ${cluster}`;
+  const color = shownProblem ? "%23b45309" : "%230b6b52";
+  const glyph = shownProblem ? "M8 3v6M8 11v2" : "M8 4v8M4 8h8";
   byId("icon").href = "data:image/svg+xml,"
     + "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'>"
     + `<rect width='16' height='16' rx='4' fill='${color}'/>`
-    + `<path d='${sign}' stroke='white' stroke-width='2'/></svg>`;
+    + `<path d='${glyph}' stroke='white' stroke-width='2'/></svg>`;
 }
 
-function showSuccess() {
-  respondedAt = Date.now();
+function handleSuccess() {
+  lastResponseAt = Date.now();
   if (!isOffline) return;
   isOffline = false;
   showStatus();
 }
 
-function showFailure(error) {
+function handleFailure(error) {
   if (!(error instanceof RequestError)) throw error;
   if (error.status === 401) {
     askForToken();
-  } else if (error.status === 400 && selected) {
+  } else if (error.status === 400 && selectedName) {
     location.hash = ""; // the fragment is not a valid counter name
-  } else if (own === null || (error.status > 0 && error.status < 500)) {
+  } else if (localNode === null || (error.status !== NO_RESPONSE && error.status < 500)) {
     showToast(error.message);
   } else {
     isOffline = true;

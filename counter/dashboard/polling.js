@@ -1,20 +1,23 @@
 // API requests and the polling schedule.
 
-class RequestError extends Error { // a failed request, as opposed to a bug
+const NO_RESPONSE = 0; // used in place of an HTTP status
+
+// Distinguishes a failed request from a bug in this script.
+class RequestError extends Error {
   constructor(status, {detail, type = ""}) {
     super(detail);
-    this.status = status; // 0 if there was no response
+    this.status = status;
     this.type = type;
   }
 }
 
-const TOKEN_KEY = "counter token"; // stored for this tab only
-let token = sessionStorage.getItem(TOKEN_KEY) ?? "";
+const TOKEN_KEY = "counter token";
+let apiToken = sessionStorage.getItem(TOKEN_KEY) ?? "";
 
 // Paths are relative so that a proxy can mount the node under a prefix.
 async function request(path, options = {}) {
   const headers = {...options.headers};
-  if (token) headers.Authorization = `Bearer ${token}`;
+  if (apiToken) headers.Authorization = `Bearer ${apiToken}`;
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   let response;
   let text;
@@ -22,23 +25,25 @@ async function request(path, options = {}) {
     response = await fetch(path, {...options, headers, signal, cache: "no-store"});
     text = await response.text();
   } catch {
-    throw new RequestError(0, {detail: "this node is not responding"});
+    throw new RequestError(NO_RESPONSE, {detail: "this node is not responding"});
   }
   const isJson = text.startsWith("{"); // metrics and proxy error pages are not JSON
   if (response.ok) return isJson ? parseJson(text) : text;
-  const otherwise = {detail: `${response.status} ${response.statusText}`};
-  throw new RequestError(response.status, isJson ? JSON.parse(text) : otherwise);
+  const fallback = {detail: `${response.status} ${response.statusText}`};
+  throw new RequestError(response.status, isJson ? JSON.parse(text) : fallback);
 }
 
+const IMMEDIATELY = 0; // a due time that also skips the pause between requests
+const statusJob = {run: loadStatus, intervalMs: STATUS_INTERVAL_MS, dueAt: IMMEDIATELY};
 const jobs = [
-  {run: loadStatus, intervalMs: STATUS_INTERVAL_MS, dueAt: 0},
-  {run: loadReadiness, intervalMs: READINESS_INTERVAL_MS, dueAt: 0},
-  {run: loadCounters, intervalMs: LIST_INTERVAL_MS, dueAt: 0},
-  {run: loadWindows, intervalMs: WINDOWS_INTERVAL_MS, dueAt: 0},
-  {run: loadHistory, intervalMs: HISTORY_INTERVAL_MS, dueAt: 0},
-  {run: loadLimits, intervalMs: LIMITS_INTERVAL_MS, dueAt: 0},
+  statusJob,
+  {run: loadReadiness, intervalMs: READINESS_INTERVAL_MS, dueAt: IMMEDIATELY},
+  {run: loadCounters, intervalMs: LIST_INTERVAL_MS, dueAt: IMMEDIATELY},
+  {run: loadWindows, intervalMs: WINDOWS_INTERVAL_MS, dueAt: IMMEDIATELY},
+  {run: loadHistory, intervalMs: HISTORY_INTERVAL_MS, dueAt: IMMEDIATELY},
+  {run: loadLimits, intervalMs: LIMITS_INTERVAL_MS, dueAt: IMMEDIATELY},
 ];
-let timer = 0;
+let pollTimer = 0;
 let isPolling = false;
 
 function setDue(run, dueAt) {
@@ -46,34 +51,35 @@ function setDue(run, dueAt) {
 }
 
 function runNow(...functions) {
-  for (const run of functions) setDue(run, 0);
+  for (const run of functions) setDue(run, IMMEDIATELY);
   poll();
 }
 
 // Run the most overdue job and schedule the next poll.
 async function poll() {
-  clearTimeout(timer);
+  clearTimeout(pollTimer);
   const isAskingForToken = !byId("sign-in").hidden;
   if (isPolling || isAskingForToken || document.hidden) return;
   isPolling = true;
   // The status job takes priority, and is the only one to run while the node is unreachable.
-  let job = jobs[0];
-  const isStatusNext = isOffline || job.dueAt < Date.now() + PAUSE_MS;
-  if (!isStatusNext) job = jobs.reduce((first, other) => other.dueAt < first.dueAt ? other : first);
+  const isStatusNext = isOffline || statusJob.dueAt < Date.now() + MIN_PAUSE_MS;
+  const job = isStatusNext ? statusJob : findNextJob();
   job.dueAt = Date.now() + job.intervalMs;
   try {
     await job.run();
-    showSuccess();
+    handleSuccess();
   } catch (error) {
-    showFailure(error);
+    handleFailure(error);
   } finally {
     isPolling = false;
-    timer = setTimeout(poll, computePause());
+    pollTimer = setTimeout(poll, computePause());
   }
 }
 
+const findNextJob = () => jobs.reduce((next, job) => job.dueAt < next.dueAt ? job : next);
+
 function computePause() {
-  const dueAt = Math.min(...jobs.map(job => job.dueAt));
-  if (dueAt === 0 && !isOffline) return 0; // initial load
-  return Math.max(PAUSE_MS, dueAt - Date.now());
+  const {dueAt} = findNextJob();
+  if (dueAt === IMMEDIATELY && !isOffline) return 0;
+  return Math.max(MIN_PAUSE_MS, dueAt - Date.now());
 }

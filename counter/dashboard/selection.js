@@ -1,9 +1,10 @@
 // The headline panel, which shows one counter or the total.
 
-let selected = ""; // a base name, or "" for all counters
+let selectedName = ""; // a base name, or "" for all counters
 let selectedValue = null; // the plain counter's value
-let range = {}; // {label, bars, steps}, or {label, bars, series} for windows
-let windows = []; // [start, value] for each bar
+let selectedSamples = []; // one per STEP_S, oldest first
+let chartRange = {}; // {label, barCount}, plus stepsPerBar for rates or series for windows
+let chartWindows = []; // [start, value] for each bar
 let windowSeconds = 0; // the current window's length, which varies for months
 
 function readHash() {
@@ -11,9 +12,9 @@ function readHash() {
   try {
     name = decodeURIComponent(location.hash.slice(1));
   } catch {} // ignore a malformed fragment
-  selected = name.split("@")[0];
+  selectedName = name.split("@")[0];
   selectedValue = null;
-  hour = [];
+  selectedSamples = [];
   selectRange("");
   showCounters();
   runNow(loadStatus, loadWindows, loadHistory);
@@ -21,54 +22,58 @@ function readHash() {
 
 // Return the selection's windowed counters, narrowest first.
 function listSeries() {
-  const names = [...values.keys()].filter(name => selected && name.startsWith(`${selected}@`));
+  if (!selectedName) return [];
+  const names = [...counterValues.keys()].filter(name => name.startsWith(`${selectedName}@`));
   return names.map(parseSeries).sort((one, other) => one.seconds - other.seconds);
 }
 
 // Return the time ranges that the chart can show for the selection.
 function listRanges() {
-  const series = listSeries();
+  const allSeries = listSeries();
   const ranges = [];
-  if (series.length === 0 || values.has(selected)) {
-    ranges.push({label: "15 min", bars: 90, steps: 1}, {label: "1 h", bars: 60, steps: 6});
+  if (allSeries.length === 0 || counterValues.has(selectedName)) {
+    ranges.push({label: "15 min", barCount: 90, stepsPerBar: 1});
+    ranges.push({label: "1 h", barCount: 60, stepsPerBar: 6});
   }
-  for (const one of series) {
-    const all = one.keep + 1; // including the current window
-    const isUnit = one.seconds === one.unit.seconds;
-    const period = isUnit ? one.unit.name : `× ${one.width}`;
-    for (const count of new Set([Math.min(one.unit.defaultBars, all), all])) {
-      ranges.push({label: `${count} ${period}`, bars: count, series: one});
+  for (const series of allSeries) {
+    const {keep, seconds, unit, width} = series;
+    const maxBars = keep + 1; // past windows plus the current one
+    const period = seconds === unit.seconds ? unit.name : `× ${width}`;
+    for (const barCount of new Set([Math.min(unit.defaultBars, maxBars), maxBars])) {
+      ranges.push({label: `${barCount} ${period}`, barCount, series});
     }
   }
   return ranges;
 }
 
 function selectRange(label) {
-  range = listRanges().find(other => other.label === label) ?? listRanges()[0];
-  windows = [];
-  hovered = null;
-  showSelected();
+  chartRange = listRanges().find(other => other.label === label) ?? listRanges()[0];
+  chartWindows = [];
+  hoveredIndex = null;
+  showSelection();
 }
 
 async function loadWindows() {
-  const requested = range;
-  if (!requested.series) return setDue(loadWindows, Infinity); // until another range is selected
-  const response = await request(`count/${encodeName(range.series.name)}?last=${range.bars}`);
-  if (requested !== range) return;
-  windows = response.windows;
+  const requested = chartRange;
+  const {series, barCount} = requested;
+  if (!series) return setDue(loadWindows, Infinity); // selecting a range reschedules this job
+  const response = await request(`count/${encodeName(series.name)}?last=${barCount}`);
+  if (requested !== chartRange) return;
+  chartWindows = response.windows;
   windowSeconds = response.window.seconds;
-  showSelected();
+  showSelection();
 }
 
-function showSelected() {
+function showSelection() {
   const ranges = listRanges();
-  if (!ranges.some(other => other.label === range.label)) {
-    range = ranges[0];
-    setDue(loadWindows, 0);
+  if (!ranges.some(other => other.label === chartRange.label)) {
+    chartRange = ranges[0];
+    setDue(loadWindows, IMMEDIATELY);
   }
   setChildren(byId("ranges"), ranges.map(createRangeButton));
-  const isEmpty = isLoaded && values.size === 0;
-  setText(byId("name"), selected || (isEmpty ? "Waiting for the first increment" : "All counters"));
+  const isEmpty = isListLoaded && counterValues.size === 0;
+  const defaultHeading = isEmpty ? "Waiting for the first increment" : "All counters";
+  setText(byId("name"), selectedName || defaultHeading);
   showValue();
   showCommands();
   showChart();
@@ -76,23 +81,23 @@ function showSelected() {
 }
 
 function createRangeButton({label}) {
-  return create("button", {type: "button", ariaPressed: String(label === range.label)}, label);
+  return create("button", {type: "button", ariaPressed: String(label === chartRange.label)}, label);
 }
 
 // Return the headline value, or null if it has not loaded yet.
-function findValue() {
-  if (range.series) return windows.at(-1)?.[1] ?? null;
-  if (selected) return selectedValue ?? values.get(selected) ?? null;
-  if (hasTooMany) return hour.at(-1) ?? null;
+function getHeadlineValue() {
+  if (chartRange.series) return chartWindows.at(-1)?.[1] ?? null;
+  if (selectedName) return selectedValue ?? counterValues.get(selectedName) ?? null;
+  if (isListTruncated) return selectedSamples.at(-1) ?? null;
   let sum = 0n;
-  for (const [name, value] of values) {
+  for (const [name, value] of counterValues) {
     if (!name.includes("@")) sum += BigInt(value);
   }
   return sum;
 }
 
 function showValue() {
-  const value = findValue();
+  const value = getHeadlineValue();
   const text = value === null ? "–" : formatCount(value);
   // Let long numbers wrap between digit groups.
   const groups = text.split(/(?<=,)/).flatMap(group => [group, create("wbr")]);
@@ -107,32 +112,33 @@ function showValue() {
 
 // Return the [label, figure] pairs shown under the headline value.
 function listFacts() {
-  if (range.series) {
-    const end = Date.parse(windows.at(-1)[0]) + windowSeconds * 1000;
-    const rest = formatDuration(Math.max(0, end - Date.now()) / 1000);
-    const sum = windows.reduce((part, [, count]) => part + BigInt(count), 0n);
+  if (chartRange.series) {
+    const [currentStart] = chartWindows.at(-1);
+    const end = Date.parse(currentStart) + windowSeconds * 1000;
+    const remaining = formatDuration(Math.max(0, end - Date.now()) / 1000);
+    const total = chartWindows.reduce((sum, [, count]) => sum + BigInt(count), 0n);
     return [
-      [`${range.series.current} (UTC), ${rest} to go`, ""],
-      [`in ${range.label}`, formatCount(sum)],
+      [`${chartRange.series.currentLabel} (UTC), ${remaining} left`, ""],
+      [`last ${chartRange.label}`, formatCount(total)],
     ];
   }
   const facts = [];
-  for (const {name, width, current} of listSeries()) {
-    if (CURRENT[width]) facts.push([current, formatCount(values.get(name))]);
+  for (const {name, width, currentLabel} of listSeries()) {
+    if (CURRENT_LABELS[width]) facts.push([currentLabel, formatCount(counterValues.get(name))]);
   }
-  const changes = listChanges(hour);
-  if (changes.length > 0) {
-    facts.push([`last ${formatDuration(STEP_S * changes.length)}`, formatAmount(addUp(changes))]);
-    facts.push(["now", formatRate(computeRate(changes))]);
+  const deltas = listDeltas(selectedSamples);
+  if (deltas.length > 0) {
+    facts.push([`last ${formatDuration(STEP_S * deltas.length)}`, formatAmount(sumOf(deltas))]);
+    facts.push(["now", formatRate(computeRate(deltas))]);
   }
   return facts;
 }
 
 function showCommands() {
-  const home = new URL(".", location.href).href;
-  const name = encodeName(selected || "orders").replaceAll("'", "%27");
-  const curl = token ? 'curl -H "Authorization: Bearer $TOKEN"' : "curl";
-  const lines = [`${curl} -X POST '${home}increment/${name}'`, `${curl} '${home}count/${name}'`];
+  const base = new URL(".", location.href).href;
+  const name = encodeName(selectedName || "orders").replaceAll("'", "%27");
+  const curl = apiToken ? 'curl -H "Authorization: Bearer $TOKEN"' : "curl";
+  const lines = [`${curl} -X POST '${base}increment/${name}'`, `${curl} '${base}count/${name}'`];
   if (byId("command-list").textContent.startsWith(lines[0])) return;
   byId("command-list").replaceChildren(...lines.map(createCommand));
 }

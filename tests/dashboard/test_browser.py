@@ -355,7 +355,7 @@ def test_rows_do_not_reorder_under_the_pointer(page, node):
     button = page.find('[aria-label="+1 to views"]')
     page.point_at(button)
     node.post("/increments", json={f"a{number}": 1000 for number in range(10)})
-    page.wait_for("#new", "10 new – show")
+    page.wait_for("#new", "Show 10 new")
     webdriver.ActionChains(page.browser).click().perform()
     wait_until(lambda: node.count("views") == 4)
     page.wait_for("#toast", "views +1")
