@@ -22,9 +22,10 @@ pytestmark = pytest.mark.heavy
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
 CHROMEDRIVER = shutil.which("chromedriver")
 CSS = "css selector"
-FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
+CHROMIUM_FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
 LAYOUTS = [(390, "light"), (390, "dark"), (1280, "light"), (1280, "dark")]
 LONG_NAME = "service.europe-west/" + "checkout." * 24
+MAX_AMOUNT = 2**53 - 1
 
 # Each script returns a list of layout defects.
 
@@ -36,14 +37,15 @@ for (const element of document.querySelectorAll("body *")) {
   if (!element.checkVisibility() || element.closest("#pills, .sr-only")) continue;
   const {left, right} = element.getBoundingClientRect();
   const isInside = left >= -1 && right <= width + 1;
-  const isCut = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1;
-  const mayBeCut = element.matches(".start, h1, svg *");
-  if (!isInside || (isCut && !mayBeCut)) found.push(element.outerHTML);
+  const isClipped = element.clientWidth > 0 && element.scrollWidth > element.clientWidth + 1;
+  const mayBeClipped = element.matches(".start, h1, svg *");
+  if (!isInside || (isClipped && !mayBeClipped)) found.push(element.outerHTML);
 }
 return found;
 """
 
-FIND_BROKEN_ROWS = """
+# A row with one line of text is at most 48 pixels high, plus its border.
+FIND_WRAPPED_ROWS = """
 const rows = [...document.querySelectorAll("#rows tr")];
 return rows.filter(row => row.offsetHeight > 49).map(row => row.innerText);
 """
@@ -51,13 +53,16 @@ return rows.filter(row => row.offsetHeight > 49).map(row => row.innerText);
 # Contrast as defined by WCAG 2.2.
 FIND_LOW_CONTRAST = """
 const parse = color => color.match(/[\\d.]+/g).map(Number);
-const light = ([red, green, blue]) => [red, green, blue].map(part => {
-  part /= 255;
-  return part <= .04045 ? part / 12.92 : ((part + .055) / 1.055) ** 2.4;
-}).reduce((sum, part, index) => sum + part * [.2126, .7152, .0722][index], 0);
+const linearize = channel =>
+  channel <= .04045 ? channel / 12.92 : ((channel + .055) / 1.055) ** 2.4;
+const luminance = color => {
+  const [red, green, blue] = color.map(channel => linearize(channel / 255));
+  return .2126 * red + .7152 * green + .0722 * blue;
+};
 const findBackground = element => {
   const color = parse(getComputedStyle(element).backgroundColor);
-  return color[3] === 0 ? findBackground(element.parentElement) : color;
+  const [, , , alpha] = color;
+  return alpha === 0 ? findBackground(element.parentElement) : color;
 };
 const found = [];
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
@@ -68,7 +73,7 @@ while (texts.nextNode()) {
   if (!isShown || !isText) continue;
   const style = getComputedStyle(element);
   const color = parse(element.closest("svg") ? style.fill : style.color);
-  const [dark, bright] = [light(color), light(findBackground(element))].sort((a, b) => a - b);
+  const [dark, bright] = [color, findBackground(element)].map(luminance).sort((a, b) => a - b);
   const contrast = (bright + .05) / (dark + .05);
   if (contrast < 4.5) found.push(`${contrast.toFixed(1)}: ${element.outerHTML}`);
 }
@@ -79,10 +84,10 @@ return found;
 @pytest.fixture(scope="module")
 def browser():
     if not (CHROMIUM and CHROMEDRIVER) and "CI" not in os.environ:
-        pytest.skip("this needs chromium and chromedriver")
+        pytest.skip("requires chromium and chromedriver")
     options = webdriver.ChromeOptions()
     options.binary_location = CHROMIUM
-    for flag in FLAGS:
+    for flag in CHROMIUM_FLAGS:
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     browser = webdriver.Chrome(options, webdriver.ChromeService(CHROMEDRIVER))
@@ -107,22 +112,21 @@ class Page:
     def find(self, selector):
         return self.browser.find_element(CSS, selector)
 
-    def use(self, selector, action):
+    def with_element(self, selector, action):
         """Apply `action` to an element, retrying if the element goes stale."""
         while True:
             with contextlib.suppress(errors.StaleElementReferenceException):
                 return action(self.find(selector))
 
     def read(self, selector):
-        return self.use(selector, lambda element: element.text)
+        return self.with_element(selector, lambda element: element.text)
 
     def click(self, selector):
-        self.use(selector, lambda element: element.click())
+        self.with_element(selector, lambda element: element.click())
 
-    def choose(self, name):
-        """Click a name in the list."""
-        picks = self.browser.find_elements(CSS, ".pick")
-        next(pick for pick in picks if pick.get_attribute("title") == name).click()
+    def select_counter(self, name):
+        buttons = self.browser.find_elements(CSS, ".pick")
+        next(button for button in buttons if button.get_attribute("title") == name).click()
 
     def list_names(self):
         """Return the names in the list, from the top."""
@@ -132,7 +136,7 @@ class Page:
     def wait_for(self, selector, text):
         wait_until(lambda: text in self.read(selector))
 
-    def point_at(self, element):
+    def hover(self, element):
         webdriver.ActionChains(self.browser).move_to_element(element).perform()
 
     def press(self, *keys):
@@ -152,8 +156,13 @@ class Page:
         """Check that all text is readable at desktop and phone widths."""
         for width, scheme in LAYOUTS:
             self.set_layout(width, scheme)
-            for script in (FIND_OVERFLOWS, FIND_BROKEN_ROWS, FIND_LOW_CONTRAST):
+            for script in (FIND_OVERFLOWS, FIND_WRAPPED_ROWS, FIND_LOW_CONTRAST):
                 assert self.browser.execute_script(script) == [], (width, scheme)
+
+    def list_request_times(self):
+        """Return the start time of each recorded request, in milliseconds."""
+        script = "return performance.getEntriesByType('resource').map(entry => entry.startTime)"
+        return self.browser.execute_script(script)
 
     def list_errors(self):
         """Return console errors other than failed requests."""
@@ -166,9 +175,9 @@ def page(browser):
     page = Page(browser)
     page.set_layout(1280, "light")
     yield page
-    errors = page.list_errors()
+    console_errors = page.list_errors()
     browser.get("about:blank")
-    assert errors == []
+    assert console_errors == []
 
 
 def test_dashboard_is_at_most_60_kb():
@@ -195,24 +204,24 @@ def test_invalid_fragment_falls_back_to_all_counters(page, node):
 
 
 def test_long_names_and_values_are_readable(page, node):
-    amounts = {LONG_NAME: 2**53 - 1, "minus": 1 - 2**53, "<b>\"ü\" & '日'</b>/x%2F": 7}
+    amounts = {LONG_NAME: MAX_AMOUNT, "minus": -MAX_AMOUNT, "<b>\"ü\" & '日'</b>/x%2F": 7}
     node.post("/increments", json=amounts)
     for _ in range(999):
-        node.post(f"/increment/minus?amount={1 - 2**53}")
+        node.post(f"/increment/minus?amount={-MAX_AMOUNT}")
     page.open(node)
     page.check_layouts()
     for name in amounts:
-        page.choose(name)
+        page.select_counter(name)
         page.wait_for("#name", name)
         page.check_layouts()
     page.open(node, "minus")
-    page.wait_for("#value", f"{1000 * (1 - 2**53):,}")
+    page.wait_for("#value", f"{-1000 * MAX_AMOUNT:,}")
 
 
 def test_5000_counters_can_be_sorted_filtered_and_paged(page, node):
     for start in range(0, 5000, 1000):
-        names = range(start, start + 1000)
-        node.post("/increments", json={f"user/{name:04}": name + 1 for name in names})
+        numbers = range(start, start + 1000)
+        node.post("/increments", json={f"user/{number:04}": number + 1 for number in numbers})
     page.open(node)
     page.check_layouts()
     assert page.read("#size") == "5,000 counters"
@@ -241,26 +250,28 @@ def test_windows_are_charted_as_bars(page, node):
     page.check_layouts()
 
 
-def test_banner_reports_a_dead_peer(page, start_process):
-    """If the dashboard's own node dies, the banner links to the survivors."""
-    first = start_process()
-    others = []
-    for _ in range(2):
-        others.append(start_process("--peers", first.client.address, "--peer-timeout", 1))
-    wait_until(lambda: len(first.client.list_active_peers()) == 2)
-    first.client.post("/increment/orders")
-    page.open(first.client)
+def test_banner_follows_nodes_crashing_one_by_one(page, start_process):
+    """The banner names a dead peer, and links to a survivor once the dashboard's node dies."""
+    local = start_process()
+    options = ["--peers", local.client.address, "--peer-timeout", 1]
+    victim = start_process(*options)
+    survivor = start_process(*options)
+    wait_until(lambda: len(local.client.list_active_peers()) == 2)
+    local.client.post("/increment/orders")
+    page.open(local.client)
     assert not page.find("#problem").is_displayed()
-    others[0].kill()
-    lost = others[0].client.address
-    page.wait_for("#problem", f"{lost} has been unreachable")
+
+    victim.kill()
+    page.wait_for("#problem", f"{victim.client.address} has been unreachable")
     assert page.browser.title.startswith("! 1 down")
     page.check_layouts()
-    first.kill()
+
+    local.kill()
     page.wait_for("#problem", "This node has not responded")
     page.check_layouts()
-    assert page.read("#problem a") == others[1].client.address
-    others[1].client.post("/increment/orders")
+    assert page.read("#problem a") == survivor.client.address
+
+    survivor.client.post("/increment/orders")
     page.click("#problem a")
     page.wait_for("#problem", "This node has no live peers")
 
@@ -275,16 +286,16 @@ def test_banner_does_not_move_the_hovered_row(page, start_node, tmp_path):
     page.wait_for("#node-list", "saved")
     row = page.find(".pick")
     position = row.rect
-    page.point_at(row)
+    page.hover(row)
     folder.rename(tmp_path / "elsewhere")
     node.post("/increment/orders")
     page.wait_for("#problem", "Cannot write the data file")
     assert row.rect == position
-    page.point_at(page.find("#cluster"))
+    page.hover(page.find("#cluster"))
     wait_until(lambda: row.rect["y"] > position["y"])
     page.check_layouts()
     position = row.rect
-    page.point_at(row)
+    page.hover(row)
     (tmp_path / "elsewhere").rename(folder)
     wait_until(lambda: not page.find("#problem").is_displayed())
     assert row.rect == position
@@ -297,7 +308,7 @@ def test_banner_does_not_move_the_hovered_row(page, start_node, tmp_path):
         ({"max_counters": 1}, "--max-counters"),
     ],
 )
-def test_banner_is_actionable(page, start_node, options, problem):
+def test_banner_names_the_cause(page, start_node, options, problem):
     node = start_node(**options)
     node.post("/increment/orders")
     page.open(node)
@@ -311,30 +322,42 @@ def test_banner_is_actionable(page, start_node, options, problem):
 @pytest.fixture
 def guarded_node(start_node, tmp_path):
     """Return a client for a node with read, write and prefix-limited tokens."""
-    tokens = "read see\nwrite change\nwrite part shop/\n"
+    tokens = "read reader\nwrite writer\nwrite shop-writer shop/\n"
     node = start_node(token_file=write_private(tmp_path / "tokens", tokens))
-    node.headers["Authorization"] = "Bearer change"
+    node.headers["Authorization"] = "Bearer writer"
     node.post("/increments", json={"orders": 5, "shop/a": 2})
     return node
 
 
-@pytest.mark.parametrize("token", ["see", "part"])
-def test_controls_follow_token_permissions(page, guarded_node, token):
-    page.open_url(f"http://{guarded_node.address}/#orders")
+def sign_in(page, node, token):
+    """Open the "orders" counter of `guarded_node` through the sign-in form."""
+    page.open_url(f"http://{node.address}/#orders")
     page.wait_for("#sign-in", "This node requires a token")
     page.check_layouts()
     page.find("#token").send_keys(token, Keys.ENTER)
     page.wait_for("#value", "5")
     page.check_layouts()
-    if token == "see":
-        assert page.read("#read-only") == "read-only"
-        assert not page.find("#edit").is_displayed()
-    else:
-        page.click("#edit")
-        page.click("#add")
-        page.wait_for("#toast", "this token can only change counters that start with")
+
+
+def test_read_token_hides_controls(page, guarded_node):
+    sign_in(page, guarded_node, "reader")
+    assert page.read("#read-only") == "read-only"
+    assert not page.find("#edit").is_displayed()
     assert guarded_node.count("orders") == 5
-    page.wait_for("#about", " MB")  # this text moves the button
+
+
+def test_write_outside_the_tokens_prefix_shows_an_error(page, guarded_node):
+    sign_in(page, guarded_node, "shop-writer")
+    page.click("#edit")
+    page.click("#add")
+    page.wait_for("#toast", "this token can only change counters that start with")
+    assert guarded_node.count("orders") == 5
+
+
+@pytest.mark.parametrize("token", ["reader", "shop-writer"])
+def test_signing_out_asks_for_a_token_again(page, guarded_node, token):
+    sign_in(page, guarded_node, token)
+    page.wait_for("#about", " MB")  # the sign-out button moves when the memory usage appears
     page.click("#sign-out")
     page.wait_for("#sign-in", "This node requires a token")
 
@@ -348,12 +371,12 @@ def test_read_only_dashboard_hides_controls(page, start_node):
 
 
 def test_rows_do_not_reorder_under_the_pointer(page, node):
-    """New counters stay hidden until the user asks for them."""
+    """A click and its undo reach the hovered counter, even if larger counters have appeared."""
     node.post("/increments", json={"orders": 5, "views": 3})
     page.open(node)
     page.click("#edit")
     button = page.find('[aria-label="+1 to views"]')
-    page.point_at(button)
+    page.hover(button)
     node.post("/increments", json={f"a{number}": 1000 for number in range(10)})
     page.wait_for("#new", "Show 10 new")
     webdriver.ActionChains(page.browser).click().perform()
@@ -428,7 +451,7 @@ class Proxy(BaseHTTPRequestHandler):
 
 def test_dashboard_works_behind_a_proxy(page, node):
     node.post("/increment/shop/orders")
-    handler = type("ProxyOfNode", (Proxy,), {"address": node.address})
+    handler = type("NodeProxy", (Proxy,), {"address": node.address})
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as proxy:
         proxy.daemon_threads = True
         threading.Thread(target=proxy.serve_forever).start()
@@ -443,23 +466,26 @@ def test_dashboard_works_behind_a_proxy(page, node):
 
 
 def test_polling_is_limited_to_two_requests_per_second(page, node):
-    """The initial load is exempt, and a hidden tab does not poll at all."""
     node.post("/increment/orders")
     page.open(node, "orders")
-    page.wait_for("#about", " MB")  # this is loaded last
+    page.wait_for("#about", " MB")  # memory usage ends the initial load, which is not throttled
     page.browser.execute_script("performance.clearResourceTimings()")
-    script = "return performance.getEntriesByType('resource').map(entry => entry.startTime)"
-    wait_until(lambda: len(page.browser.execute_script(script)) > 9)
-    times = page.browser.execute_script(script)
-    pauses = [later - earlier for earlier, later in pairwise(times)]
-    assert min(pauses) > 490
+    wait_until(lambda: len(page.list_request_times()) >= 10)
+    pauses_ms = [later - earlier for earlier, later in pairwise(page.list_request_times())]
+    assert min(pauses_ms) > 490
+
+
+def test_hidden_tab_does_not_poll(page, node):
+    node.post("/increment/orders")
+    page.open(node, "orders")
+    page.wait_for("#about", " MB")  # memory usage ends the initial load
     page.browser.execute_script("""
-        window.hasLooked = false;
+        window.hasCheckedVisibility = false;
         Object.defineProperty(document, "hidden", {get() {
             performance.clearResourceTimings();
-            window.hasLooked = true;
+            window.hasCheckedVisibility = true;
             return true;
         }});
     """)
-    wait_until(lambda: page.browser.execute_script("return hasLooked"))
-    assert page.browser.execute_script(script) == []
+    wait_until(lambda: page.browser.execute_script("return hasCheckedVisibility"))
+    assert page.list_request_times() == []
