@@ -39,11 +39,12 @@ class Node:
         self._process.wait()
 
     def increment(self, times: int = 1, key: str | None = None) -> None:
+        headers = {"Idempotency-Key": key} if key else {}
         for _ in range(times):
-            url, headers = f"{self.url}/increment", {"Idempotency-Key": key}
-            requests.post(url, headers=headers, timeout=10).raise_for_status()
+            requests.post(f"{self.url}/increment", headers=headers, timeout=10).raise_for_status()
 
-    def count(self) -> int | str:
+    def status(self) -> int | str:
+        """Return the node's count, or "down" or "joining" if it has none to report."""
         try:
             state = requests.get(f"{self.url}/count", timeout=10).json()
         except requests.ConnectionError:
@@ -51,14 +52,14 @@ class Node:
         return "joining" if state.get("joining") else state["count"]
 
 
-def show_until(nodes: list[Node], *expected: int | str) -> None:
+def watch_until(nodes: list[Node], *expected: int | str) -> None:
     """Print every node's count whenever one changes, until they are as expected."""
     deadline = time.monotonic() + 60
     shown = None
     while shown != expected:
         if time.monotonic() > deadline:
             sys.exit("The nodes did not converge.")
-        counts = {node.name: node.count() for node in nodes}
+        counts = {node.name: node.status() for node in nodes}
         if tuple(counts.values()) != shown:
             print("  ", *(f"{name}: {count:<8}" for name, count in counts.items()))
         shown = tuple(counts.values())
@@ -67,33 +68,34 @@ def show_until(nodes: list[Node], *expected: int | str) -> None:
 
 def main() -> None:
     with contextlib.ExitStack() as cleanup:
-        nodes = a, b, c = [Node(name, cleanup) for name in "ABC"]
+        nodes = [Node(name, cleanup) for name in "ABC"]
+        a, b, c = nodes
 
         print("Starting three nodes. B and C know only A, and find each other by gossip.")
         a.start()
         b.start(seed=a)
         c.start(seed=a)
-        show_until(nodes, 0, 0, 0)
+        watch_until(nodes, 0, 0, 0)
 
         print("\nSending 10 increments to each node.")
         for node in nodes:
             node.increment(10)
-        show_until(nodes, 30, 30, 30)
+        watch_until(nodes, 30, 30, 30)
 
         print("\nKilling A, then sending 10 more each to B and C.")
         a.kill()
         b.increment(10)
         c.increment(10)
-        show_until(nodes, "down", 50, 50)
+        watch_until(nodes, "down", 50, 50)
 
         print("\nSending one request to B and retrying it at C with the same idempotency key.")
         b.increment(key="order-1")
         c.increment(key="order-1")
-        show_until(nodes, "down", 51, 51)
+        watch_until(nodes, "down", 51, 51)
 
         print("\nRestarting A with empty memory.")
         a.start(seed=b)
-        show_until(nodes, 51, 51, 51)
+        watch_until(nodes, 51, 51, 51)
 
         print("\nAll nodes agree: nothing was lost or counted twice.")
 

@@ -20,7 +20,10 @@ counters = Counters()
 
 
 def record_usage(event_id: str, customer: str, tokens: int, happened_at: datetime) -> None:
-    """The job. `at` selects the month, and `key` deduplicates redeliveries for an hour."""
+    """Add an event's tokens to the customer's usage for the month in which it happened.
+
+    The event id is the idempotency key, so a redelivery within an hour is not counted again.
+    """
     counters.increment(f"tokens/{customer}@1mo:24", tokens, at=happened_at, key=event_id)
 
 

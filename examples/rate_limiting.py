@@ -30,8 +30,9 @@ async def enforce_limit(request: Request) -> None:
     except CounterError as error:
         logging.warning("rate limiter unavailable, admitting the request: %s", error)
         return
-    period = LIMIT.get_expiry()  # windows start at multiples of this
-    retry_after = math.ceil(period - time.time() % period)
+    # Windows are aligned to the Unix epoch, so the limit resets at the next multiple.
+    window_s = LIMIT.get_expiry()
+    retry_after = math.ceil(window_s - time.time() % window_s)
     raise HTTPException(429, f"limited to {LIMIT}", {"Retry-After": str(retry_after)})
 
 
