@@ -15,8 +15,8 @@ counts: Counter[str] = Counter()
 counts_lock = threading.Lock()
 
 
-def count(path: str) -> bytes:
-    """Count a request and return the response body."""
+def increment(path: str) -> bytes:
+    """Increment the counter for `path` and return the response body."""
     with counts_lock:
         counts[path] += 1
         value = counts[path]
@@ -28,14 +28,14 @@ async def app(scope: Any, receive: Any, send: Any) -> None:
     if scope["type"] != "http":
         return
     await receive()
-    body = count(scope["path"])
+    body = increment(scope["path"])
     headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body))]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
     await send({"type": "http.response.body", "body": body})
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Skips the headers unparsed, which makes this an upper bound for a threaded server."""
+    """A handler that skips header parsing, to give an upper bound for a threaded server."""
 
     disable_nagle_algorithm = True
 
@@ -47,7 +47,7 @@ class Handler(BaseHTTPRequestHandler):
         return True
 
     def do_POST(self) -> None:
-        body = count(self.path)
+        body = increment(self.path)
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
 
 

@@ -4,7 +4,7 @@
     pip install -e '.[benchmarks]' ./client
     python benchmarks/clients.py
 
-CPU time is that of the client process.
+The CPU column measures only the client process.
 """
 
 import time
@@ -28,7 +28,8 @@ def measure(call: Callable[[], object], increments_per_call: int = 1) -> tuple[i
     while time.perf_counter() < deadline:
         call()
         increments += increments_per_call
-    return round(increments / DURATION_S), (time.process_time() - cpu_before) / increments * 1e6
+    cpu_us = (time.process_time() - cpu_before) * 1e6
+    return round(increments / DURATION_S), cpu_us / increments
 
 
 def send_pipeline(redis: Redis) -> None:

@@ -28,7 +28,7 @@ COLUMNS = [
 
 
 def measure(network: Network, size: int) -> list[str]:
-    """Return one row of the table. Each time is until the last node knows."""
+    """Return one row of the table. Each duration ends when the slowest node has caught up."""
     addresses = [f"10.0.0.{number}:8080" for number in range(size)]
     nodes = [network.start(address, seeds=addresses[:1]) for address in addresses]
     join_s = network.run(TIMEOUT_S, until=network.is_healthy)
@@ -44,7 +44,9 @@ def measure(network: Network, size: int) -> list[str]:
     network.kill(nodes.pop().address)
     crash_s = network.run(TIMEOUT_S, until=network.members_agree)
 
-    nodes.pop().paused_until = inf
+    hung_node = nodes.pop()
+    hung_node.paused_until = inf
+    # The remaining nodes must declare both the crashed node and the hung node dead.
     hang_s = network.run(
         TIMEOUT_S, until=lambda: all(len(node.membership.dead()) == 2 for node in nodes)
     )

@@ -32,7 +32,7 @@ def wait_until(condition: Callable[[], object], description: str) -> None:
 def free_ports(count: int) -> list[int]:
     """Return unused ports below the ephemeral range, so they stay free during a restart."""
     ports: list[int] = []
-    port = 20_000 + os.getpid() * 10 % 10_000
+    port = 20_000 + os.getpid() * 10 % 10_000  # concurrent runs start at different ports
     while len(ports) < count:
         with contextlib.suppress(OSError), socket.create_server((HOST, port)):
             ports.append(port)
@@ -44,7 +44,7 @@ class Server:
     """A restartable process that takes `--port`. It runs for the duration of a with block."""
 
     def __init__(
-        self, command: Sequence[str], port: int = 0, log: Path = Path(os.devnull)
+        self, command: Sequence[str], port: int | None = None, log: Path = Path(os.devnull)
     ) -> None:
         self.port = port or free_ports(1)[0]
         self.url = f"http://{HOST}:{self.port}"
@@ -111,9 +111,9 @@ def run_cluster(
 
 
 def synchronize(nodes: Sequence[Server]) -> None:
-    """Wait until every node has everything that any node has counted so far."""
+    """Wait until every node has applied all increments accepted so far."""
 
-    def has_asked_all(node: Server) -> bool:
+    def has_pulled_from_all_peers(node: Server) -> bool:
         return node.get("/count?fresh=true").json().get("nodes") == len(nodes)
 
-    wait_until(lambda: all(map(has_asked_all, nodes)), "the nodes to synchronize")
+    wait_until(lambda: all(map(has_pulled_from_all_peers, nodes)), "the nodes to synchronize")

@@ -1,9 +1,10 @@
--- wrk script for servers.py. Arguments: KIND RUN_ID HOME_REPLICA.
+-- wrk script for servers.py. Arguments: KIND RUN_ID [HOME_REPLICA].
+-- KIND is plain, batch, key or session. Only sessions need HOME_REPLICA.
 -- Requests vary their counter name and a header, so that no server can cache them.
 
 local thread_count = 0
-local number = 0
-local kind, client_id, home, batch
+local request_number = 0
+local kind, client_id, home_replica, batch
 
 function setup(thread)
   thread_count = thread_count + 1
@@ -11,8 +12,10 @@ function setup(thread)
 end
 
 function init(args)
-  kind, home = args[1], args[3]
-  client_id = string.format("%s%08x", args[2], thread_id)
+  kind = args[1]
+  local run_id = args[2]
+  home_replica = args[3]
+  client_id = string.format("%s%08x", run_id, thread_id)
   local entries = {}
   for index = 1, 100 do
     entries[index] = string.format('"name%d": 1', index)
@@ -21,18 +24,18 @@ function init(args)
 end
 
 function request()
-  number = number + 1
-  local headers = {["X-Request-Id"] = number}
+  request_number = request_number + 1
+  local headers = {["X-Request-Id"] = request_number}
   if kind == "batch" then
     return wrk.format("POST", "/increments", headers, batch)
   elseif kind == "key" then
-    headers["Idempotency-Key"] = client_id .. number
+    headers["Idempotency-Key"] = client_id .. request_number
   elseif kind == "session" then
     headers["Idempotency-Key"] =
-      string.format("session:%s/%s/%d/%d", client_id, home, number, os.time())
+      string.format("session:%s/%s/%d/%d", client_id, home_replica, request_number, os.time())
   end
-  local query = wrk.path:sub(2)
-  return wrk.format("POST", "/increment/name" .. number % 1000 .. query, headers)
+  local query = wrk.path:sub(2) -- the path is "/" followed by the query string
+  return wrk.format("POST", "/increment/name" .. request_number % 1000 .. query, headers)
 end
 
 function done(summary, latency)

@@ -36,8 +36,9 @@ from tqdm import tqdm
 
 BATCH_SIZE = 100  # as in requests.lua
 LAG_SAMPLES = 300
+REPLICA_ID_LENGTH = 18  # an increment id starts with the id of its replica
 IDLE_S = 10
-NODE = "counter-server"
+SERVER_NAME = "counter-server"
 ASGI_APP = "benchmarks.baselines:app"
 BASELINES = {
     "minimal threaded server": ["benchmarks/baselines.py"],
@@ -54,20 +55,28 @@ class Result:
     p99_ms: float
 
 
-Load = Callable[[int, int], Result]  # takes the number of clients and of seconds
-Contenders = Iterator[tuple[str, Load]]  # each server runs only until the next is requested
-Table = dict[tuple[str, int], Result]  # by contender and number of clients
+# A load generator, called as load(clients, seconds).
+Load = Callable[[int, int], Result]
+# Yields (name, load) pairs. Each pair's servers run only until the next pair is requested.
+Contenders = Iterator[tuple[str, Load]]
+# Maps (contender name, number of clients) to a result.
+Table = dict[tuple[str, int], Result]
 
 
-def wrk(server: Server, kind: str = "plain", query: str = "", home: str = "-") -> Load:
-    """Return a load of HTTP requests of one of the kinds in requests.lua."""
+def wrk(server: Server, kind: str = "plain", query: str = "", home: str | None = None) -> Load:
+    """Return a load generator that sends one of the kinds of request in requests.lua.
+
+    `home` is the replica id to put in session keys. Passing it gives each client its own thread.
+    """
 
     def run(clients: int, seconds: int) -> Result:
         # A session allows one request in flight, and wrk keeps script state per thread.
-        threads = 1 if home == "-" else clients
+        threads = clients if home else 1
         command = ["wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}", "--timeout=30"]
         command += ["-s", "benchmarks/requests.lua", f"{server.url}/{query}"]
-        command += ["--", kind, secrets.token_hex(12), home]
+        command += ["--", kind, secrets.token_hex(12)]
+        if home:
+            command.append(home)
         output = subprocess.check_output(command, cwd=ROOT, text=True)
         requests, duration_us, p99_us, errors = map(float, output.split("RESULT")[1].split())
         if errors:
@@ -78,13 +87,13 @@ def wrk(server: Server, kind: str = "plain", query: str = "", home: str = "-") -
     return run
 
 
-def redis(folder: Path, *options: str) -> Server:
+def redis_server(folder: Path, *options: str) -> Server:
     """Return a Redis server without snapshots."""
     return Server(["redis-server", "--bind", HOST, "--dir", str(folder), "--save", "", *options])
 
 
 def redis_benchmark(server: Server, pipeline: int = 1) -> Load:
-    """Return a load of INCR commands."""
+    """Return a load generator that sends INCR commands."""
 
     def send(clients: int, total: int) -> Result:
         options = f"-p {server.port} -c {clients} -n {total} -P {pipeline} -r 1000 -t incr --csv"
@@ -93,8 +102,10 @@ def redis_benchmark(server: Server, pipeline: int = 1) -> Load:
         return Result(float(row["rps"]), float(row["p99_latency_ms"]))
 
     def run(clients: int, seconds: int) -> Result:
-        estimate = send(clients, 100 * clients * pipeline)  # the tool has no duration option
-        return send(clients, int(min(estimate.per_second, 100_000 * pipeline) * seconds))
+        # redis-benchmark has no duration option, so estimate the request count from a short run.
+        estimate = send(clients, 100 * clients * pipeline)
+        per_second = min(estimate.per_second, 100_000 * pipeline)
+        return send(clients, int(per_second * seconds))
 
     return run
 
@@ -104,75 +115,80 @@ def redis_wait(server: Server, clients: int, seconds: int) -> Result:
     commands = b"INCR name\r\nWAIT 1 0\r\n"
     latencies = []
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
-        sent_at, lines = {}, {}
+        sent_at = {}
+        replies = {}
+
+        def send_commands(sock: socket.socket) -> None:
+            replies[sock] = 0
+            sent_at[sock] = time.perf_counter()
+            sock.sendall(commands)
+
         for _ in range(clients):
             sock = stack.enter_context(socket.create_connection((HOST, server.port)))
             selector.register(sock, selectors.EVENT_READ, data=sock)
-            sent_at[sock], lines[sock] = time.perf_counter(), 0
-            sock.sendall(commands)
+            send_commands(sock)
         deadline = time.perf_counter() + seconds
         while time.perf_counter() < deadline:
             for sock in (key.data for key, _ in selector.select(seconds)):
-                lines[sock] += sock.recv(4096).count(b"\n")
-                if lines[sock] == 2:
+                replies[sock] += sock.recv(4096).count(b"\n")  # each reply is one line
+                if replies[sock] == 2:
                     latencies.append(time.perf_counter() - sent_at[sock])
-                    sent_at[sock], lines[sock] = time.perf_counter(), 0
-                    sock.sendall(commands)
+                    send_commands(sock)
     return Result(len(latencies) / seconds, percentile(latencies, 99) * 1000)
 
 
 def percentile(values: list[float], rank: int) -> float:
-    """Return a percentile between 1 and 99."""
+    """Return the `rank`th percentile of `values`, for a rank from 1 to 99."""
     return statistics.quantiles(values, n=100, method="inclusive")[rank - 1]
 
 
 def single_requests(folder: Path) -> Contenders:
-    """One increment per request, without replication or persistence."""
+    """Yield contenders that take one increment per request, without replication or persistence."""
     with run_cluster(1) as [node]:
-        yield NODE, wrk(node)
+        yield SERVER_NAME, wrk(node)
     for name, arguments in BASELINES.items():
         with Server([sys.executable, *arguments]) as server:
             yield name, wrk(server)
-    with redis(folder) as server:
+    with redis_server(folder) as server:
         yield "Redis INCR", redis_benchmark(server)
 
 
 def batches(folder: Path) -> Contenders:
-    """Many increments per round trip."""
+    """Yield contenders that take BATCH_SIZE increments per round trip."""
     with run_cluster(1) as [node]:
-        yield NODE, wrk(node, "batch")
-    with redis(folder) as server:
+        yield SERVER_NAME, wrk(node, "batch")
+    with redis_server(folder) as server:
         yield "Redis pipeline", redis_benchmark(server, BATCH_SIZE)
 
 
 def deduplication() -> Contenders:
-    """Requests to one node, which replicates them to two others."""
+    """Yield a three-node cluster for each kind of idempotency key. One node takes the load."""
     for label, kind in {"no key": "plain", "session": "session", "key": "key"}.items():
         with run_cluster(3) as nodes, closing(connect(nodes[0])) as connection:
-            home = call(connection, "POST", "/increment")["id"][:18]
-            yield f"{NODE}, {label}", wrk(nodes[0], kind, home=home)
+            home = request_json(connection, "POST", "/increment")["id"][:REPLICA_ID_LENGTH]
+            yield f"{SERVER_NAME}, {label}", wrk(nodes[0], kind, home=home)
             synchronize(nodes)
 
 
 def safe_writes(folder: Path) -> Contenders:
-    """Requests that wait for one of two replicas, or for the disk."""
+    """Yield contenders whose writes wait for one of two replicas, or for the disk."""
     with run_cluster(3) as nodes:
-        yield f"{NODE}, acks=2", wrk(nodes[0], query="?acks=2")
-    with redis(folder, "--repl-diskless-sync-delay", "0") as primary:
+        yield f"{SERVER_NAME}, acks=2", wrk(nodes[0], query="?acks=2")
+    with redis_server(folder, "--repl-diskless-sync-delay", "0") as primary:
         replica = ["--replicaof", HOST, str(primary.port)]
         info = ["redis-cli", "-p", str(primary.port), "info", "replication"]
-        with redis(folder, *replica), redis(folder, *replica):
+        with redis_server(folder, *replica), redis_server(folder, *replica):
             wait_until(lambda: subprocess.check_output(info).count(b"=online") == 2, "replicas")
             time.sleep(1)  # Redis starts streaming only after a replica's next periodic ACK
             yield "Redis, WAIT 1", functools.partial(redis_wait, primary)
     with run_cluster(1, folder) as [node]:
-        yield f"{NODE}, durable=true", wrk(node, query="?durable=true")
-    with redis(folder, "--appendonly", "yes", "--appendfsync", "always") as server:
+        yield f"{SERVER_NAME}, durable=true", wrk(node, query="?durable=true")
+    with redis_server(folder, "--appendonly", "yes", "--appendfsync", "always") as server:
         yield "Redis, appendfsync always", redis_benchmark(server)
 
 
 def interpreters(pythons: list[str]) -> Contenders:
-    """One node on each interpreter."""
+    """Yield a standalone node running on each Python interpreter."""
     for python in pythons:
         version = subprocess.check_output([python, "-VV"], text=True)
         build = "free-threaded" if "free-threading" in version else "standard"
@@ -185,7 +201,7 @@ def connect(node: Server) -> http.client.HTTPConnection:
     return http.client.HTTPConnection(HOST, node.port)
 
 
-def call(connection: http.client.HTTPConnection, method: str, path: str) -> dict[str, str]:
+def request_json(connection: http.client.HTTPConnection, method: str, path: str) -> dict[str, str]:
     """Send a request and return its JSON response."""
     connection.request(method, path)
     response = connection.getresponse()
@@ -195,15 +211,15 @@ def call(connection: http.client.HTTPConnection, method: str, path: str) -> dict
 
 
 def report_quiet_cluster() -> None:
-    """Print the time from an acknowledged write to a read elsewhere, and the idle cost."""
+    """Print the replication lag under light load, and an idle node's traffic and CPU usage."""
     lags_ms = []
     with run_cluster(3) as nodes:
         with closing(connect(nodes[0])) as writer, closing(connect(nodes[1])) as reader:
             for _ in range(LAG_SAMPLES):
                 time.sleep(0.02)
-                increment_id = call(writer, "POST", "/increment")["id"]
+                increment_id = request_json(writer, "POST", "/increment")["id"]
                 started_at = time.perf_counter()
-                call(reader, "GET", f"/count?after={increment_id}")
+                request_json(reader, "GET", f"/count?after={increment_id}")
                 lags_ms.append((time.perf_counter() - started_at) * 1000)
         before = nodes[0].metrics()
         time.sleep(IDLE_S)
@@ -231,7 +247,10 @@ def measure(
                 table[name, count] = statistics.median_low(
                     [load(count, seconds) for _ in progress]
                 )
-    rows = [(*key, round(result.per_second), result.p99_ms) for key, result in table.items()]
+    rows = [
+        (name, count, round(result.per_second), result.p99_ms)
+        for (name, count), result in table.items()
+    ]
     print_table(title, ["Server", "Clients", "Increments/s", "p99 (ms)"], rows)
     return table
 
@@ -250,7 +269,9 @@ def draw_chart(tables: dict[str, Table], path: Path) -> None:
     for axes, (title, table) in zip(panels, tables.items(), strict=True):
         clients = max(count for _, count in table)
         rates = {name: table[name, clients].per_second for name, _ in table}
-        colors = ["tab:blue" if name.startswith((NODE, "Python")) else "silver" for name in rates]
+        colors = [
+            "tab:blue" if name.startswith((SERVER_NAME, "Python")) else "silver" for name in rates
+        ]
         bars = axes.barh(list(rates), list(rates.values()), color=colors)
         axes.bar_label(bars, fmt="{:,.0f}", padding=4)
         axes.set_title(f"{title} (increments/s, {clients} clients)", loc="left", fontsize=11)

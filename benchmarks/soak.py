@@ -33,10 +33,11 @@ from processes import Server, run_cluster, synchronize
 from tqdm import tqdm
 
 PAGES = [f"views/blog/{number}/@1d:400" for number in range(2000)]
-POPULARITY = list(itertools.accumulate(1 / rank for rank in range(1, len(PAGES) + 1)))
+# Page popularity follows Zipf's law.
+CUMULATIVE_WEIGHTS = list(itertools.accumulate(1 / rank for rank in range(1, len(PAGES) + 1)))
 VIEWS_PER_SECOND = 500
 ORDER_THREADS = 8
-MIN_PAUSE_S = 0.02  # lets a kill take orders_lock even while orders are catching up
+MIN_PAUSE_S = 0.02  # lets inject_faults() take orders_lock even while orders are catching up
 SAMPLE_INTERVAL_S = 10
 FAULT_INTERVAL_S = 300
 MAX_MEMORY_GROWTH = 0.10
@@ -48,15 +49,16 @@ class CapacityRejections(logging.Handler):
     total = 0
 
     def emit(self, record: logging.LogRecord) -> None:
-        self.total += bool(re.search(r"/problems/\w+-full|status 507", record.getMessage()))
+        if re.search(r"/problems/\w+-full|status 507", record.getMessage()):
+            self.total += 1
 
 
 class Workload:
-    """The recipes. Each performs one second's worth of work per call."""
+    """Client traffic modeled on the documented recipes, each doing a second's work per call."""
 
     def __init__(self, nodes: list[Server], orders_per_second: int) -> None:
-        # Orders use acks=1, so a crash may lose the latest ones by design. This lock holds
-        # them back for a kill. All other recipes run straight through it.
+        # Orders use acks=1, so a crash may lose the latest ones by design. inject_faults()
+        # holds this lock to pause orders during a kill. The other recipes keep running.
         self.orders_lock = threading.Lock()
         self.expected: Counter[str] = Counter()  # each name is updated by only one thread
         self.errors: list[CounterError] = []
@@ -82,14 +84,17 @@ class Workload:
                 self.expected["orders"] += 1
 
     def _view_pages(self) -> None:
-        for page in random.choices(PAGES, cum_weights=POPULARITY, k=VIEWS_PER_SECOND):
+        for page in random.choices(PAGES, cum_weights=CUMULATIVE_WEIGHTS, k=VIEWS_PER_SECOND):
             self.views.add(page)
             self.expected[page] += 1
 
     def _meter(self) -> None:
-        name, key, at = f"tokens/{random.randrange(100)}@1mo", new_key(), time.time() - 600
-        for _ in range(2):  # a queue that delivers late, and twice
-            self._counters.increment(name, 50, at=at, key=key, acks=2)
+        """Record usage as if a job queue had delivered it ten minutes late, and twice."""
+        name = f"tokens/{random.randrange(100)}@1mo"
+        key = new_key()
+        happened_at = time.time() - 600
+        for _ in range(2):
+            self._counters.increment(name, 50, at=happened_at, key=key, acks=2)
         self.expected[name] += 50
 
     def _limit_rate(self) -> None:
@@ -146,9 +151,8 @@ def take_samples(
             metrics = node.metrics()
             memory_mb = metrics["process_resident_memory_bytes"] / 1e6
             file_mb = sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
-            yield Sample(
-                minute, number, memory_mb, file_mb, metrics["counter_idempotency_keys"], orders
-            )
+            records = metrics["counter_idempotency_keys"]
+            yield Sample(minute, number, memory_mb, file_mb, records, orders)
 
 
 def monitor(
@@ -161,10 +165,10 @@ def monitor(
     """Record samples and display progress until the time is up or `stopped` is set."""
     samples: list[Sample] = []
     started_at = time.monotonic()
-    layout = "{l_bar}{bar}| {elapsed}<{remaining}{postfix}"
+    bar_format = "{l_bar}{bar}| {elapsed}<{remaining}{postfix}"
     with (
         open(folder / "samples.csv", "w", buffering=1, newline="") as file,
-        tqdm(total=minutes, bar_format=layout) as progress,
+        tqdm(total=minutes, bar_format=bar_format) as progress,
     ):
         writer = csv.writer(file)
         writer.writerow(field.name for field in fields(Sample))
@@ -184,11 +188,10 @@ def count_mismatches(node: Server, expected: Counter[str]) -> int:
     mismatches = 0
     with Counters(node.url, discover=False, timeout=30, deadline=120) as counters:
         for name, total in expected.items():
-            actual = (
-                sum(count for _, count in counters.windows(name, last=30))
-                if "@" in name
-                else counters.count(name)
-            )
+            if "@" in name:  # the run may have spanned several windows
+                actual = sum(count for _, count in counters.windows(name, last=30))
+            else:
+                actual = counters.count(name)
             if actual != total:
                 logging.error("mismatch at %s: %s is %d, not %d", node.url, name, actual, total)
                 mismatches += 1
@@ -201,7 +204,7 @@ def check_memory(samples: list[Sample], minutes: float) -> bool:
         print("Memory growth: not checked in runs under 60 minutes")
         return True
     growths = []
-    for node, series in by_node(samples).items():
+    for node, series in group_by_node(samples).items():
         early = mean(sample.memory_mb for sample in series if 20 <= sample.minute <= 40)
         late = mean(sample.memory_mb for sample in series if sample.minute >= minutes - 20)
         growths.append(late / early - 1)
@@ -212,8 +215,7 @@ def check_memory(samples: list[Sample], minutes: float) -> bool:
     return max(growths) <= MAX_MEMORY_GROWTH
 
 
-def by_node(samples: list[Sample]) -> dict[int, list[Sample]]:
-    """Group samples by node number."""
+def group_by_node(samples: list[Sample]) -> dict[int, list[Sample]]:
     nodes = sorted({sample.node for sample in samples})
     return {node: [sample for sample in samples if sample.node == node] for node in nodes}
 
@@ -222,7 +224,7 @@ def plot(samples: list[Sample], path: Path) -> None:
     """Draw memory, file size, idempotency records and throughput over time."""
     figure = Figure(figsize=(10, 6), layout="constrained")
     memory, files, records, throughput = figure.subplots(2, 2, sharex=True).flat
-    for node, series in by_node(samples).items():
+    for node, series in group_by_node(samples).items():
         minutes = [sample.minute for sample in series]
         memory.plot(minutes, [sample.memory_mb for sample in series], label=f"node {node}")
         files.plot(minutes, [sample.file_mb for sample in series])
@@ -245,7 +247,7 @@ def plot(samples: list[Sample], path: Path) -> None:
 
 
 def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
-    """Run the workload and the faults, print a report, and return whether all was well."""
+    """Run the workload and the faults, print a report, and return whether all checks passed."""
     rejections = CapacityRejections()
     handlers = [logging.FileHandler(folder / "client.log"), rejections]
     logging.basicConfig(format="%(asctime)s %(message)s", handlers=handlers)
@@ -279,7 +281,8 @@ def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
     print(f"Capacity rejections: {rejections.total}")
     print(f"Wrong counts: {mismatches} of {len(workload.expected) * len(nodes):,}")
     is_flat = check_memory(samples, minutes)
-    return is_flat and flushed and not (workload.errors or rejections.total or mismatches)
+    has_failures = workload.errors or rejections.total or mismatches
+    return is_flat and flushed and not has_failures
 
 
 def main() -> int:
