@@ -25,7 +25,8 @@ EXPOSE 8080
 ENTRYPOINT ["env", "--block-signal=TERM", "python", "-m", "counter_server"]
 
 # The check reads the port and TLS options from PID 1's command line. Swarm restarts unhealthy
-# containers, so allow five minutes: a traffic spike must not restart every node at once.
+# containers, so tolerate five minutes of failed checks: a traffic spike must not restart every
+# node at once.
 HEALTHCHECK --interval=30s --timeout=10s --start-period=60s --retries=10 CMD xargs -0 sh -c \
     'until [ "$1" = counter_server ]; do shift; done; shift; python -m counter_server check "$@"' \
     sh < /proc/1/cmdline

@@ -43,7 +43,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Covers preStop, --drain-timeout and in-flight requests.
+      # The grace period must cover preStop, --drain-timeout and in-flight requests.
       terminationGracePeriodSeconds: 25
       securityContext:
         runAsNonRoot: true
@@ -79,8 +79,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 60
-          # Allow five minutes. Overload or a slow network affects every pod at once, and
-          # restarting them all would lose the in-memory counts.
+          # Tolerate five minutes of failed probes. Overload or a slow network affects every pod
+          # at once, and restarting them all would lose the in-memory counts.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
