@@ -227,9 +227,13 @@ function showTitle() {
 
 function handleSuccess() {
   lastResponseAt = Date.now();
-  if (!isOffline) return;
-  isOffline = false;
+  if (isOffline) setOffline(false);
+}
+
+function setOffline(value) {
+  isOffline = value;
   showStatus();
+  showRows(); // the +1 buttons are hidden while offline
 }
 
 function handleFailure(error) {
@@ -241,7 +245,6 @@ function handleFailure(error) {
   } else if (localNode === null || (error.status !== NO_RESPONSE && error.status < 500)) {
     showToast(error.message);
   } else {
-    isOffline = true;
-    showStatus();
+    setOffline(true);
   }
 }

@@ -370,6 +370,19 @@ def test_read_only_dashboard_hides_controls(page, start_node):
     assert not page.find("#edit").is_displayed()
 
 
+def test_increment_buttons_disappear_while_the_node_is_down(page, start_process):
+    process = start_process()
+    process.client.post("/increment/orders")
+    page.open(process.client)
+    page.click("#edit")
+    button = page.find('[aria-label="+1 to orders"]')
+    page.hover(button)
+    assert button.is_displayed()
+    process.kill()
+    page.wait_for("#problem", "This node has not responded")
+    assert not button.is_displayed()
+
+
 def test_rows_do_not_reorder_under_the_pointer(page, node):
     """A click and its undo reach the hovered counter, even if larger counters have appeared."""
     node.post("/increments", json={"orders": 5, "views": 3})
