@@ -31,7 +31,7 @@ def measure(network: Network, size: int) -> list[str]:
     """Return one row of the table. Each duration ends when the slowest node has caught up."""
     addresses = [f"10.0.0.{number}:8080" for number in range(size)]
     nodes = [network.start(address, seeds=addresses[:1]) for address in addresses]
-    join_s = network.run(TIMEOUT_S, until=network.is_healthy)
+    join_s = network.wait_until(network.is_healthy, TIMEOUT_S)
 
     network.run(IDLE_S + size)  # every pair of nodes exchanges acks once before going quiet
     network.bytes = 0
@@ -39,16 +39,16 @@ def measure(network: Network, size: int) -> list[str]:
     idle_rate = network.bytes / size / IDLE_S
 
     nodes[0].increment()
-    converge_s = network.run(TIMEOUT_S, until=network.counts_agree, step_s=0.01)
+    converge_s = network.wait_until(network.counts_agree, TIMEOUT_S, step_s=0.01)
 
     network.kill(nodes.pop().address)
-    crash_s = network.run(TIMEOUT_S, until=network.members_agree)
+    crash_s = network.wait_until(network.members_agree, TIMEOUT_S)
 
     hung_node = nodes.pop()
     hung_node.paused_until = inf
     # The remaining nodes must declare both the crashed node and the hung node dead.
-    hang_s = network.run(
-        TIMEOUT_S, until=lambda: all(len(node.membership.dead()) == 2 for node in nodes)
+    hang_s = network.wait_until(
+        lambda: all(len(node.membership.dead()) == 2 for node in nodes), TIMEOUT_S
     )
     times = [f"{seconds:.2f}" for seconds in (join_s, converge_s, crash_s, hang_s)]
     return [str(size), *times, f"{idle_rate:,.0f}"]

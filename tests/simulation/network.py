@@ -229,7 +229,7 @@ class Network(Scheduler):
         """Stop a node gracefully, wait for it to exit, and return how long that took."""
         node = self.nodes[address]
         node.stop()
-        return self.run(inf, until=lambda: not node.alive)
+        return self.wait_until(lambda: not node.alive, timeout_s=inf)
 
     def alive(self) -> list[Node]:
         return [node for node in self.nodes.values() if node.alive]
@@ -248,23 +248,20 @@ class Network(Scheduler):
     def true_time(self) -> float:
         return EPOCH_S + self.now
 
-    def run(
-        self,
-        seconds: float,
-        until: Callable[[], object] | None = None,
-        step_s: float = POLL_INTERVAL_S,
-    ) -> float:
-        """Advance the clock by `seconds`, stopping early if `until` becomes true.
+    def run(self, seconds: float) -> None:
+        """Advance the clock, running every task that becomes due."""
+        self.run_until(self.now + seconds)
 
-        Returns:
-            The seconds that `until` took to become true, or infinity if it never did.
-        """
-        started_at, end = self.now, self.now + seconds
-        while until is None or not until():
-            self.run_until(min(self.now + step_s, end) if until else end)
-            if self.now >= end:
-                return inf
-        return self.now - started_at
+    def try_wait_until(
+        self, condition: Callable[[], object], timeout_s: float, step_s: float = POLL_INTERVAL_S
+    ) -> bool:
+        """Advance the clock until a condition is true. Return False if the timeout expires."""
+        deadline = self.now + timeout_s
+        while not condition():
+            if self.now >= deadline:
+                return False
+            self.run_until(min(self.now + step_s, deadline))
+        return True
 
     def wait_until(
         self,
@@ -277,9 +274,10 @@ class Network(Scheduler):
         Raises:
             AssertionError: The timeout expired first.
         """
-        elapsed_s = self.run(timeout_s, condition, step_s)
-        assert elapsed_s < inf, f"timed out after {timeout_s} s: {condition.__qualname__}"
-        return elapsed_s
+        started_at = self.now
+        is_met = self.try_wait_until(condition, timeout_s, step_s)
+        assert is_met, f"timed out after {timeout_s} s: {condition.__qualname__}"
+        return self.now - started_at
 
     # Messages.
 

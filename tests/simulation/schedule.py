@@ -17,7 +17,6 @@ import random
 import sys
 from collections.abc import Collection
 from dataclasses import dataclass, replace
-from math import inf
 from pathlib import Path
 from unittest import mock
 
@@ -126,9 +125,11 @@ class Simulation:
         Discovery must be complete. Otherwise the only node that knows two others could
         exit, and those two would expire keys that they need when they find each other.
         """
-        elapsed_s = self.network.run(DISCOVERY_TIMEOUT_S, self.is_fully_discovered, step_s=1.0)
+        is_discovered = self.network.try_wait_until(
+            self.is_fully_discovered, DISCOVERY_TIMEOUT_S, step_s=1.0
+        )
         nodes = self.running_nodes()
-        if not nodes or elapsed_s == inf:
+        if not is_discovered or not nodes:
             return
         node = self.random.choice(nodes)
         if self.random.random() < 0.5:
@@ -159,10 +160,10 @@ class Simulation:
             route = (machine.address, other.address)
             self.network.cut_links -= {route, route[::-1]}
             node = self.start(machine, file, other.address)
-            elapsed_s = self.network.run(
-                DISCOVERY_TIMEOUT_S, lambda: knows(other, node) and knows(node, other)
+            have_met = self.network.try_wait_until(
+                lambda: knows(other, node) and knows(node, other), DISCOVERY_TIMEOUT_S
             )
-            if elapsed_s == inf:
+            if not have_met:
                 self.network.kill(node.address)
                 return
         else:
