@@ -5,26 +5,27 @@ each counter's value by brute force: one copy of each request, minus what resets
 """
 
 import random
-from collections.abc import Callable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from counter.crdt.changes import Change, Delta
 from counter.crdt.errors import KeyReused, NotCounted
-from counter.crdt.identifiers import MAX_SEQUENCE, Dot, Key, SessionKey
+from counter.crdt.identifiers import MAX_SEQUENCE, Dot, Key, Replica, SessionKey
 from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_BOUNDS, Bounds
 from counter.crdt.windows import parse_series, resolve_name
 from tests.simulation import internals
 from tests.simulation.network import Network, Node
 
 KEY_WINDOW_S = 100.0
-RETRY_S = KEY_WINDOW_S - MAX_CLOCK_SKEW_S  # how long a request may be retried
+MAX_RETRY_AGE_S = KEY_WINDOW_S - MAX_CLOCK_SKEW_S  # an older request could count twice
 
 PLAIN_NAMES = list("abcdefgh")
 SERIES = "s@30s:2"
 NAMES = [*PLAIN_NAMES, SERIES]
 KEYS = [f"key-{number}" for number in range(6)]
 AMOUNTS = (-3, -1, 1, 2, 5)
-CONFLICTING_AMOUNT = 7  # no regular request uses it
+CONFLICTING_AMOUNT = 7  # not in AMOUNTS, so a conflicting request differs from the original
 
 # Probabilities per request.
 RESET_RATE = 0.05
@@ -37,30 +38,53 @@ HOME_RATE = 0.85  # a session's request goes straight to its home replica
 
 @dataclass(eq=False)
 class Request:
-    """Amounts to add to counters, or one counter's new value."""
+    """A client's write, which may be delivered several times and to different nodes.
+
+    Attributes:
+        amounts: The amount to add to each counter. For a reset, one counter's new value.
+        sent_at: The virtual time of the first attempt.
+        is_withdrawn: The client saw a rejection and advanced its session. A copy that a proxy
+            had sent earlier may still have been counted.
+        dots: The batch's last dot, for each time that a node counted the request.
+    """
 
     amounts: dict[str, int]
-    sent_at: float  # the first attempt
+    sent_at: float
     is_reset: bool = False
     key: Key | None = None
     bounds: Bounds = NO_BOUNDS
-    is_withdrawn: bool = False  # the client saw it rejected, but a proxy's copy may count
-    dots: set[Dot] = field(default_factory=set)  # one for each time a node counted it
+    is_withdrawn: bool = False
+    dots: set[Dot] = field(default_factory=set)
 
-    def is_home(self, dot: Dot) -> bool:
-        return isinstance(self.key, SessionKey) and self.key.session.endswith(dot[0])
+    @property
+    def home(self) -> Replica | None:
+        """The home replica of the request's session, or None if it has no session."""
+        if not isinstance(self.key, SessionKey):
+            return None
+        _session_id, home = self.key.session.split("/")
+        return home
+
+    def was_counted_at_home(self, dot: Dot) -> bool:
+        replica, _sequence = dot
+        return replica == self.home
 
 
 @dataclass(eq=False)
 class Increment:
-    """One counter's part of a request, as counted by one node."""
+    """One counter's part of a request, as counted by one node.
+
+    Attributes:
+        last_dot: The last dot of the batch that contains this increment.
+        erases: For a reset, the increments that it erases.
+        builds_on: For a reset, the earlier resets that all of the node's peers had applied.
+    """
 
     counter: str
     amount: int
     request: Request
-    last_dot: Dot  # of the whole batch
-    erases: set[Dot]  # empty unless it is a reset
-    builds_on: set[Dot]  # earlier resets that all of the node's peers had applied
+    last_dot: Dot
+    erases: set[Dot]
+    builds_on: set[Dot]
 
 
 class Clients:
@@ -86,20 +110,25 @@ class Clients:
         """Send a request under an unused key, and sometimes a conflicting one."""
         cutoff = self._network.now - 2 * KEY_WINDOW_S
         in_use = {request.key for request in self._keyed if request.sent_at > cutoff}
-        if free := [key for key in KEYS if key not in in_use]:
-            request = self._new_request(self._random.choice(free))
-            expired = [old for old in self._keyed if old.key == request.key][:-1]
-            if expired:  # the same operation again, which must now count as a new request
-                request.amounts, request.is_reset = expired[0].amounts, expired[0].is_reset
-            self._send(request)
-            if self._random.random() < KEY_CONFLICT_RATE:
-                conflicting = self._new_request(request.key)
-                conflicting.amounts = dict.fromkeys(conflicting.amounts, CONFLICTING_AMOUNT)
-                self._send(conflicting)
+        free_keys = [key for key in KEYS if key not in in_use]
+        if not free_keys:
+            return
+        key = self._random.choice(free_keys)
+        first_use = next((request for request in self._keyed if request.key == key), None)
+        request = self._new_request(key)
+        if first_use:
+            # Repeat the same operation. The key has expired, so it must count as a new request.
+            request.amounts = first_use.amounts
+            request.is_reset = first_use.is_reset
+        self._send(request)
+        if self._random.random() < KEY_CONFLICT_RATE:
+            conflicting = self._new_request(key)
+            conflicting.amounts = dict.fromkeys(conflicting.amounts, CONFLICTING_AMOUNT)
+            self._send(conflicting)
 
     def retry(self) -> None:
         """Resend a recent request to any node, as a client or a proxy might."""
-        cutoff = self._network.now - RETRY_S
+        cutoff = self._network.now - MAX_RETRY_AGE_S
         if recent := [request for request in self._keyed if request.sent_at > cutoff]:
             self._send(self._random.choice(recent))
 
@@ -107,25 +136,22 @@ class Clients:
         """Send one or two requests the way docs/sessions.md tells clients to."""
         rng = self._random
         for _ in range(rng.choice((1, 2))):
-            key = self._idle_sessions.pop() if self._idle_sessions else None
-            request = self._new_request(key or f"first-{len(self._keyed)}")
+            if self._idle_sessions:
+                request = self._new_request(self._idle_sessions.pop())
+            else:  # a client without a session uses an ordinary key
+                request = self._new_request(f"first-{len(self._keyed)}")
             if rng.random() < BOUNDED_RATE:
                 request.bounds = Bounds(maximum=10)
             if rng.random() < PROXY_RETRY_RATE:
                 self._send(request)  # a proxy gets no response, and silently retries
-            nodes = self._running_nodes()
-            homes = [node for node in nodes if request.is_home((str(node.store.replica), 0))]
-            if homes and rng.random() < HOME_RATE:
-                dot = self._send(request, homes[0])
+            home = self._find_home_node(request)
+            if home and rng.random() < HOME_RATE:
+                dot = self._send(request, home)
             else:
                 dot = self._send(request)
             if rng.random() < LOST_RESPONSE_RATE:
                 continue  # the response is lost and the client gives up, ending the session
-            if key and (dot is None or request.is_home(dot)):
-                request.is_withdrawn = dot is None
-                self._idle_sessions.append(key._replace(number=key.number + 1))
-            elif dot:
-                self._idle_sessions.append(SessionKey(f"{len(self._keyed):032x}/{dot[0]}", 1))
+            self._update_sessions(request, dot)
 
     def reset_everywhere(self) -> None:
         """Reset one counter on all nodes at the same moment."""
@@ -133,6 +159,36 @@ class Clients:
         for node in self._running_nodes():
             value = self._random.choice((0, 10, 10, 20))
             self._send(Request({name: value}, self._network.now, is_reset=True), node)
+
+    def _find_home_node(self, request: Request) -> Node | None:
+        """Return the running node that writes to a request's home replica, if there is one."""
+        if request.home is None:
+            return None
+        homes = (node for node in self._running_nodes() if node.store.replica == request.home)
+        return next(homes, None)
+
+    def _update_sessions(self, request: Request, dot: Dot | None) -> None:
+        """Apply the session rules to a response. `dot` is None if the request was rejected.
+
+        A session advances if its request was rejected or was counted at home. A request that
+        was counted anywhere else starts a new session, whose home is the replica that counted it.
+        """
+        if dot is None:
+            if isinstance(request.key, SessionKey):
+                request.is_withdrawn = True
+                self._advance_session(request.key)
+        elif request.was_counted_at_home(dot):
+            self._advance_session(request.key)
+        else:
+            replica, _sequence = dot
+            self._start_session(home=replica)
+
+    def _advance_session(self, key: SessionKey) -> None:
+        self._idle_sessions.append(key._replace(number=key.number + 1))
+
+    def _start_session(self, home: Replica) -> None:
+        session_id = f"{len(self._keyed):032x}"  # unique, since the list only grows
+        self._idle_sessions.append(SessionKey(f"{session_id}/{home}", number=1))
 
     def _new_request(self, key: Key | None = None) -> Request:
         rng = self._random
@@ -154,7 +210,8 @@ class Clients:
         needs_time = request.key is not None or SERIES in request.amounts
         if node is None or (needs_time and not node.has_correct_time):
             return None
-        store, now = node.store, node.now()
+        store = node.store
+        now = node.now()
         try:
             if request.is_reset:
                 [(name, value)] = request.amounts.items()
@@ -178,6 +235,7 @@ class Clients:
     # The oracle.
 
     def _record(self, node: Node, request: Request, last_dot: Dot) -> None:
+        """Remember the increments that a node has just created for a request."""
         request.dots.add(last_dot)
         erases: set[Dot] = set()
         builds_on: set[Dot] = set()
@@ -187,7 +245,7 @@ class Clients:
                 if earlier.counter in request.amounts:
                     erases |= {dot, *earlier.erases}
                     builds_on |= earlier.builds_on
-                    if earlier.request.is_reset and dot[1] <= stable.get(dot[0], 0):
+                    if earlier.request.is_reset and covers(stable, dot):
                         builds_on.add(dot)
         replica, last = last_dot
         first = last - len(request.amounts) + 1
@@ -214,35 +272,38 @@ class Clients:
     def check(self, node: Node) -> None:
         """Assert that a node's values follow from the increments that it has applied."""
         applied = self._applied(node)
-        duplicates = self._duplicates(node)
-        actual = read_values(node)
-        erased: set[Dot] = set()
-        for increment in applied.values():
-            if increment.erases:
-                erased |= increment.erases
-                # Only a node that joined later can lack a reset that this one builds on.
-                if not increment.builds_on <= applied.keys():
-                    actual.pop(increment.counter, None)
+        unpredictable = unpredictable_counters(applied)
+        actual = {
+            counter: value
+            for counter, value in read_values(node).items()
+            if counter not in unpredictable
+        }
+        values = self._expected_values(node, applied)
+        expected = {counter: values[counter] for counter in actual}
+        assert actual == expected, f"got {actual}, expected {expected}"
 
-        expected = dict.fromkeys(actual, 0)
-        resets = {}
+    def _expected_values(self, node: Node, applied: Mapping[Dot, Increment]) -> Counter[str]:
+        """Sum the applied increments that are neither erased nor duplicates, by counter."""
+        duplicates = self._duplicates(node)
+        erased = {dot for increment in applied.values() for dot in increment.erases}
+        values: Counter[str] = Counter()
+        competing_resets: defaultdict[str, list[Dot]] = defaultdict(list)
         for dot, increment in applied.items():
             if dot in erased or increment.last_dot in duplicates:
                 continue
-            if increment.counter in expected and increment.amount:
-                if increment.request.is_reset:
-                    resets[dot] = (increment.counter, increment.amount)
-                else:
-                    expected[increment.counter] += increment.amount
-        winners = dict(resets[dot] for dot in sorted(resets))
-        for counter, value in winners.items():
-            expected[counter] += value
-        assert actual == expected, f"got {actual}, expected {expected}"
+            if not increment.request.is_reset:
+                values[increment.counter] += increment.amount
+            elif increment.amount != 0:  # a reset to 0 erases, but has no value to compete with
+                competing_resets[increment.counter].append(dot)
+        # The remaining resets of a counter are concurrent. The one with the highest dot wins.
+        for counter, dots in competing_resets.items():
+            winner = applied[max(dots)]
+            values[counter] += winner.amount
+        return values
 
     def _applied(self, node: Node) -> dict[Dot, Increment]:
         vector = node.store.vector()
-        increments = self._increments.items()
-        return {dot: each for dot, each in increments if dot[1] <= vector.get(dot[0], 0)}
+        return {dot: each for dot, each in self._increments.items() if covers(vector, dot)}
 
     def _duplicates(self, node: Node) -> set[Dot]:
         """Return the last dots of the batches that must not count on a node."""
@@ -251,17 +312,39 @@ class Clients:
         withdrawn: set[Dot] = set()
         for request in self._keyed:
             if len(request.dots) > 1:
-                dots = sorted(filter(store.has_applied, request.dots))
-                # The home's copy is kept, or else the one with the smallest dot.
-                dots.sort(key=request.is_home, reverse=True)
-                duplicates.update(dots[1:])
+                copies = set(filter(store.has_applied, request.dots))
+                if copies:
+                    # The home's copy is kept, or else the one with the smallest dot.
+                    home_copies = set(filter(request.was_counted_at_home, copies))
+                    kept = min(home_copies or copies)
+                    duplicates |= copies - {kept}
             if request.is_withdrawn:
                 withdrawn |= request.dots
-        if withdrawn:  # these may count once or not at all, so follow the node's decision
+        if withdrawn:
+            # A withdrawn request may count once or not at all, so follow the node's decision.
             cancellations, _ = store.cancellations_after(0, MAX_SEQUENCE)
             cancelled = {each.cancelled for each in cancellations if store.has_applied(each.kept)}
             duplicates |= withdrawn & cancelled
         return duplicates
+
+
+def covers(vector: Mapping[Replica, int], dot: Dot) -> bool:
+    """Return whether a version vector includes a dot."""
+    replica, sequence = dot
+    return sequence <= vector.get(replica, 0)
+
+
+def unpredictable_counters(applied: Mapping[Dot, Increment]) -> set[str]:
+    """Return the counters whose values the oracle cannot derive from the applied increments.
+
+    A reset omits the baselines of earlier resets that all peers have applied. A node that joined
+    later can receive it before those resets, and has no defined value until it catches up.
+    """
+    return {
+        increment.counter
+        for increment in applied.values()
+        if not increment.builds_on <= applied.keys()
+    }
 
 
 def read_values(node: Node) -> dict[str, int]:

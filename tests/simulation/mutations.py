@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 
-MAX_SCHEDULES = 300  # per mutation; at least one must fail
+MAX_SCHEDULES = 300  # a mutation survives if this many schedules all pass
 
 CLOCKS = "counter/cluster/clocks.py"
 JOINING = "counter/cluster/joining.py"
@@ -36,7 +36,7 @@ class Mutation(NamedTuple):
     first_seed: int = 1  # raise this to save time if few schedules detect the mutation
 
 
-# Keyed by the rule that each one violates. See docs/invariants.md.
+# Each key is the rule that its mutation violates. See docs/invariants.md.
 MUTATIONS = {
     # 1. A node applies a gapless prefix of every replica.
     "a delta that would leave a gap is ignored": Mutation(
@@ -91,7 +91,7 @@ MUTATIONS = {
         KEYS, " and _same_operation(record, other)", ""
     ),
     "a session continues only after a response from its home": Mutation(
-        CLIENTS, "if key and (dot is None or request.is_home(dot)):", "if key:"
+        CLIENTS, "elif request.was_counted_at_home(dot):", "elif request.home is not None:"
     ),
     "the home's copy of a session's request is kept": Mutation(
         KEYS,
