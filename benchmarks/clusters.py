@@ -34,9 +34,9 @@ def measure(network: Network, size: int) -> list[str]:
     join_s = network.wait_until(network.is_healthy, TIMEOUT_S)
 
     network.run(IDLE_S + size)  # every pair of nodes exchanges acks once before going quiet
-    network.bytes = 0
+    network.total_bytes = 0
     network.run(IDLE_S)
-    idle_rate = network.bytes / size / IDLE_S
+    idle_rate = network.total_bytes / size / IDLE_S
 
     nodes[0].increment()
     converge_s = network.wait_until(network.counts_agree, TIMEOUT_S, step_s=0.01)

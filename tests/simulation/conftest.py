@@ -22,4 +22,4 @@ def trio(network):
 
 @pytest.fixture(autouse=True)
 def no_discovery_grace():
-    """Override the global fixture, since waiting costs nothing in virtual time."""
+    """Keep the real discovery grace period, which tests/conftest.py shortens to save time."""

@@ -46,6 +46,8 @@ EPOCH_S = 1_765_843_200.0  # the true Unix time when the simulation starts
 
 @dataclasses.dataclass(frozen=True)
 class DataFile:
+    """The contents of a node's data file. `is_copy` distinguishes a backup from the original."""
+
     changes: Sequence[Change] = ()
     metadata: dict = dataclasses.field(default_factory=dict)
     is_copy: bool = False
@@ -63,7 +65,7 @@ class Node(Process):
         self.address = address
         self.config = config
         self.stopping = False
-        self.unreplicated: int | None = None  # set by a graceful shutdown
+        self.unreplicated: int | None = None  # increments that a graceful shutdown took with it
 
         rng = network.rng
         self.store = CounterStore(
@@ -73,8 +75,10 @@ class Node(Process):
         for change in file.changes:
             self.store.merge(change)
         previous = RestartState.from_metadata(file.metadata, is_copy=file.is_copy)
-        self.clock = ClusterClock(lambda: network.now, self.wall, previous.horizon_for(self.store))
-        seeds, transport = Seeds(config.peers), VirtualTransport(network, address)
+        horizon = previous.horizon_for(self.store)
+        self.clock = ClusterClock(lambda: network.now, self.wall_time, horizon)
+        seeds = Seeds(config.peers)
+        transport = VirtualTransport(network, address)
         self.rpc = Rpc(new_replica(rng.getrandbits), transport)
         self.readiness = Readiness(seeds, config.join_timeout, self.clock.monotonic)
         self.membership = Membership(
@@ -92,8 +96,8 @@ class Node(Process):
         )
         self.membership.restore(previous.members)
         sweeper = Sweeper("housekeeping", config.heartbeat_interval, self.replicator.sweep)
-        for threads in (self.replicator, self.membership, sweeper):
-            network.spawn(self, threads.start)
+        for service in (self.replicator, self.membership, sweeper):
+            network.spawn(self, service.start)
 
     @property
     def id(self) -> str:
@@ -111,7 +115,8 @@ class Node(Process):
     def has_joined(self) -> bool:
         return not self.readiness.is_joining
 
-    def wall(self) -> float:
+    def wall_time(self) -> float:
+        """Return Unix time according to this node's own clock, which may be wrong."""
         return self.network.true_time() + self.network.clock_errors.get(self.address, 0.0)
 
     def now(self) -> float:
@@ -147,14 +152,16 @@ class VirtualTransport:
     def __init__(self, network: "Network", address: str) -> None:
         self._network = network
         self._address = address
-        self._routes: dict[str, str] = {}  # a connection stays with one backend of a balancer
+        # A connection to a load balancer stays with the backend that it first reached.
+        self._backends: dict[str, str] = {}
         self._disconnected_at: dict[str, float] = {}
 
     def send(self, address: str, request: Envelope, policy: RetryPolicy) -> Envelope:
-        network, retry = self._network, policy.retry
+        network = self._network
+        retry = policy.retry
         started_at = network.now
         backend = network.rng.choice(network.balancers.get(address, [address]))
-        route = (self._address, self._routes.setdefault(address, backend))
+        route = (self._address, self._backends.setdefault(address, backend))
         for attempt in itertools.count():
             try:
                 return network.round_trip(route, request, policy.read_timeout_s)
@@ -166,11 +173,11 @@ class VirtualTransport:
             network.sleep(min(retry.backoff_factor * 2**attempt, retry.max_delay_s))
 
     def disconnect(self, address: str) -> None:
-        self._routes.pop(address, None)
+        self._backends.pop(address, None)
         self._disconnected_at[address] = self._network.now
 
     def resolve(self, seed: str) -> list[str]:
-        return self._network.names.get(seed, [seed])
+        return self._network.dns.get(seed, [seed])
 
     def local_address(self, _peer_address: str) -> str:
         return self._address
@@ -196,14 +203,15 @@ class Network(Scheduler):
         self.config = config
 
         self.nodes: dict[str, Node] = {}  # the latest process at each address
-        self.replaced: list[Node] = []  # earlier processes
-        self.names: dict[str, list[str]] = {}  # DNS
+        self.replaced: list[Node] = []  # processes whose address was later reused
+        self.dns: dict[str, list[str]] = {}  # the addresses that each name resolves to
         self.balancers: dict[str, list[str]] = {}  # the backends behind an address
-        self.cut_links: set[tuple[str, str]] = set()  # {(from, to)}
-        self.clock_errors: dict[str, float] = {}  # seconds ahead, by address
+        self.cut_links: set[tuple[str, str]] = set()  # (source, destination) addresses
+        self.clock_errors: dict[str, float] = {}  # how many seconds each address's clock is fast
 
-        self.bytes = 0  # of all encoded messages
-        self.max_message_bytes = 0  # bytes in the largest message
+        # Traffic statistics, which include only the messages that go through JSON.
+        self.total_bytes = 0
+        self.max_message_bytes = 0
 
     # Nodes.
 
@@ -284,7 +292,8 @@ class Network(Scheduler):
     def round_trip(self, route: tuple[str, str], request: Envelope, timeout_s: float) -> Envelope:
         """Make one attempt to send a request over a (from, to) route, and return the response."""
         self.sleep(self._latency_s())
-        target = self.nodes.get(route[1])
+        _source, destination = route
+        target = self.nodes.get(destination)
         if target is None or route in self.cut_links:
             self.sleep(CONNECT_TIMEOUT_S)
             raise PeerError("unreachable")
@@ -298,24 +307,34 @@ class Network(Scheduler):
                 self.rng.uniform(0, MAX_DUPLICATE_DELAY_S),
             )
         if target.paused_until > self.now:
+            # The target handles the request when it resumes, but nobody reads the response.
             self.spawn(target, lambda: target.rpc.dispatch(request))
-        elif self.rng.random() >= self.loss:
+        elif self._is_delivered():
             response = target.rpc.dispatch(request)
-            if self.rng.random() >= self.loss:
+            if self._is_delivered():
                 self.sleep(self._latency_s())
                 return self._transmit(response)
         self.sleep(timeout_s)
         raise PeerError("timed out")
 
+    def _is_delivered(self) -> bool:
+        """Decide at random whether one message arrives or is lost."""
+        return self.rng.random() >= self.loss
+
     def _latency_s(self) -> float:
+        """Draw a one-way latency that averages about `delay_s` and has an exponential tail."""
         return self.delay_s * (self.rng.uniform(0.5, 1.0) + self.rng.expovariate(5))
 
     def _transmit(self, envelope: Envelope) -> Envelope:
-        """Return the message as received. Skipping the codec is safe, as none is ever mutated."""
+        """Return a message as its recipient sees it.
+
+        To save time, only `encoded_fraction` of the messages are encoded and decoded. Sender
+        and recipient share the other message objects, which is safe because neither mutates them.
+        """
         if self.rng.random() >= self.encoded_fraction:
             return envelope
         body = encode(envelope)
-        self.bytes += len(body) + HEADER_BYTES
+        self.total_bytes += len(body) + HEADER_BYTES
         self.max_message_bytes = max(self.max_message_bytes, len(body))
         return decode(body, type(envelope.message))
 
@@ -327,10 +346,13 @@ class Network(Scheduler):
         if any(store.vector() != stores[0].vector() for store in stores):
             return False
         # A node whose expiry horizon lags still has cancellations for unreadable windows.
-        logs = [set(store.cancellations_after(0, MAX_SEQUENCE)[0]) for store in stores]
+        logs = []
+        for store in stores:
+            cancellations, _ = store.cancellations_after(0, MAX_SEQUENCE)
+            logs.append(set(cancellations))
         disputed = set.union(*logs) - set.intersection(*logs)
-        now = self.true_time()
-        return all(expiry_time(name) <= now for each in disputed for name, _ in each.batch)
+        counters = {name for cancellation in disputed for name, _ in cancellation.batch}
+        return all(expiry_time(name) <= self.true_time() for name in counters)
 
     def members_agree(self) -> bool:
         """Return whether every node's active peers are exactly the other running nodes."""
@@ -348,7 +370,10 @@ class Network(Scheduler):
 
 @contextlib.contextmanager
 def simulated_network(seed: int, **options) -> Iterator[Network]:
-    """Yield an empty Network. Real nodes must not be started while it exists."""
+    """Yield a Network without nodes.
+
+    Threads are simulated inside the block, so it must not start a real node in this process.
+    """
     network = Network(seed, **options)
     with network.installed():
         yield network

@@ -41,9 +41,10 @@ PEER_CONSTANTS = {"SEED_RETRY_S": 30.0, "RESOLVE_INTERVAL_S": 200.0, "WORKERS": 
 PAGE_ITEMS = 9  # so that even short deltas need several pages
 DISCOVERY_TIMEOUT_S = 60.0
 SETTLE_S = 600.0  # time allowed for a cluster to recover after the last fault
-HOURLY = "hourly@1h"  # outlives a schedule, unless a wrong clock expires it
+HOURLY_COUNTER = "hourly@1h"  # outlives a schedule, unless a wrong clock expires it
 
-# The seeds of machine `index` among `size`. In the first three, machine 0 has none.
+# Each function returns the indexes of one machine's seeds. In a chain, star or tree, machine 0
+# has no seeds.
 TOPOLOGIES = {
     "chain": lambda index, size, rng: [index - 1] if index > 0 else [],
     "star": lambda index, size, rng: [0] if index > 0 else [],
@@ -59,7 +60,7 @@ CLOCK_ERRORS_S = (0, -3, 50, -50, 400, -400, 1e7, -1e7)  # offsets for the skewe
 class Machine:
     """A host whose name, seeds and data file persist across node restarts."""
 
-    name: str  # resolves to its current address
+    name: str  # a DNS name that resolves to `address`
     address: str
     seeds: list[str]
     file: DataFile = NO_FILE
@@ -87,7 +88,8 @@ class Simulation:
             seeds = [f"m{other}:1" for other in topology(index, size, self.random)]
             self.machines.append(Machine(f"m{index}:1", f"h{index}:1", seeds))
         self.skewed_machine = self.random.choice(self.machines)
-        self.dead: dict[tuple[Node, str], int] = {}  # incarnations by (observer, peer id)
+        # The incarnation at which an observer last saw a peer dead, by (observer, peer id).
+        self.dead_incarnations: dict[tuple[Node, str], int] = {}
         self.backups = [NO_FILE]
 
         # A low restart rate lets nodes live long enough to expire keys.
@@ -95,8 +97,11 @@ class Simulation:
 
     def running_nodes(self) -> list[Node]:
         """Return the nodes that respond to clients."""
-        nodes, now = self.network.alive(), self.network.now
-        return [node for node in nodes if not node.stopping and node.paused_until <= now]
+        return [
+            node
+            for node in self.network.alive()
+            if not node.stopping and node.paused_until <= self.network.now
+        ]
 
     def node_on(self, machine: Machine) -> Node:
         return self.network.nodes[machine.address]
@@ -104,15 +109,15 @@ class Simulation:
     # Starting and stopping nodes.
 
     def start(self, machine: Machine, file: DataFile = NO_FILE, *extra_seeds: str) -> Node:
-        self.network.names[machine.name] = [machine.address]
+        self.network.dns[machine.name] = [machine.address]
         advertise = self.random.choice(("", machine.address))
         return self.network.start(machine.address, [*machine.seeds, *extra_seeds], advertise, file)
 
     def move(self, machine: Machine) -> None:
         """Give a machine a new address, as happens to a pod."""
-        errors = self.network.clock_errors
-        previous, machine.address = machine.address, f"h{len(self.network.nodes)}:2"
-        errors[machine.address] = errors.pop(previous, 0.0)
+        clock_error = self.network.clock_errors.pop(machine.address, 0.0)
+        machine.address = f"h{len(self.network.nodes)}:2"
+        self.network.clock_errors[machine.address] = clock_error
 
     def is_fully_discovered(self) -> bool:
         """Return whether every node knows all others, even if it cannot reach them now."""
@@ -140,12 +145,13 @@ class Simulation:
     def restart_node(self) -> None:
         """Restart a node with no file, its own file, a backup of any node, or both merged.
 
-        It can reach at least one running node at first. A node that has never met the others
-        cannot know that they have counted the same requests.
+        The node must meet a running node before it serves clients, unless the whole cluster is
+        down. Otherwise it could not know that other nodes have counted the same requests.
         """
         down = [machine for machine in self.machines if not self.node_on(machine).alive]
         others = self.running_nodes()
-        if not down or (not others and self.network.alive()):
+        is_cluster_down = not self.network.alive()
+        if not down or not (others or is_cluster_down):
             return
         machine = self.random.choice(down)
         backup = self.random.choice(self.backups)
@@ -157,8 +163,8 @@ class Simulation:
             self.move(machine)
         if others:
             other = self.random.choice(others)
-            route = (machine.address, other.address)
-            self.network.cut_links -= {route, route[::-1]}
+            self.network.cut_links.discard((machine.address, other.address))
+            self.network.cut_links.discard((other.address, machine.address))
             node = self.start(machine, file, other.address)
             have_met = self.network.try_wait_until(
                 lambda: knows(other, node) and knows(node, other), DISCOVERY_TIMEOUT_S
@@ -188,16 +194,17 @@ class Simulation:
             node = self.random.choice(nodes)
             node.paused_until = self.network.now + self.random.choice((1, 20, 200))
 
-    def cut(self) -> None:
+    def cut_network(self) -> None:
         """Partition the network, or cut one link in one direction."""
         addresses = [machine.address for machine in self.machines]
         self.random.shuffle(addresses)
         if self.random.random() < 0.5:
             self.network.partition(addresses[: self.random.randrange(1, len(addresses))])
         else:
-            self.network.cut_links.add((addresses[0], addresses[1]))
+            source, destination, *_ = addresses
+            self.network.cut_links.add((source, destination))
 
-    def set_clock(self) -> None:
+    def skew_clock(self) -> None:
         self.network.clock_errors[self.skewed_machine.address] = self.random.choice(CLOCK_ERRORS_S)
 
     def idle(self) -> None:
@@ -232,9 +239,9 @@ class Simulation:
             self.stop_node: self.restart_weight,
             self.restart_node: 2 * self.restart_weight,
             self.pause: 1,
-            self.cut: 2,
+            self.cut_network: 2,
             self.network.heal: 2,
-            self.set_clock: 2,
+            self.skew_clock: 2,
             self.idle: 2,
         }
         for event in self.random.choices(list(weights), list(weights.values()), k=steps):
@@ -245,7 +252,8 @@ class Simulation:
 
     def recover(self) -> None:
         """Repair the network and the clocks, and restart whatever is down."""
-        self.network.loss, self.network.delay_s = 0.0, 0.01
+        self.network.loss = 0.0
+        self.network.delay_s = 0.01
         self.network.heal()
         self.network.clock_errors.clear()
         while len(self.running_nodes()) < len(self.machines):
@@ -270,30 +278,30 @@ class Simulation:
     def boot_in_isolation(self) -> None:
         """Reboot a machine from its file, with a wrong clock and without a network."""
         machine = self.skewed_machine
-        self.node_on(machine).store.increment(HOURLY, 1, EPOCH_S)
+        self.node_on(machine).store.increment(HOURLY_COUNTER, 1, EPOCH_S)
         self.network.shut_down(machine.address)
         self.network.partition([machine.address])
-        self.set_clock()
+        self.skew_clock()
         node = self.start(machine, self.node_on(machine).save())
         assert not (machine.seeds and node.knows_time), "the clock was trusted too early"
         self.network.run(CONFIG.join_timeout + 2 * CONFIG.heartbeat_interval)
         assert len(node.membership.dead()) >= len(self.machines) - 1, "peers were forgotten"
         self.recover()
-        self.check_time()
+        self.check_time_recovered()
 
     def cycle_skewed_machine(self) -> None:
         """Restart the machine with the wrong clock at new addresses, then remove it."""
         machine = self.skewed_machine
-        self.node_on(machine).store.increment(HOURLY, 1, EPOCH_S)
+        self.node_on(machine).store.increment(HOURLY_COUNTER, 1, EPOCH_S)
         self.network.shut_down(machine.address)
-        self.set_clock()
+        self.skew_clock()
         for _ in self.machines:
             self.move(machine)
             self.await_ready(self.start(machine, NO_FILE, self.running_nodes()[0].address))
             self.network.run(1.0)
             self.network.shut_down(machine.address)
         self.network.run(CONFIG.heartbeat_interval)
-        self.check_time()
+        self.check_time_recovered()
         self.recover()
 
     def replace_crashed_node(self) -> None:
@@ -326,6 +334,7 @@ class Simulation:
     # Invariants.
 
     def check(self, nodes: Collection[Node]) -> None:
+        """Assert the invariants that must hold at every moment, even during faults."""
         processes = [*self.network.replaced, *self.network.nodes.values()]
         by_id = {process.id: process for process in processes}
         for node in nodes:
@@ -336,46 +345,46 @@ class Simulation:
         self.check_writers()
 
     def check_acks(self, node: Node, processes: dict[str, Node]) -> None:
-        """Peers have applied whatever the node believes they have acknowledged."""
+        """Assert that peers have applied whatever the node believes they have acknowledged."""
         dot = node.store.last_dot()
         for peer in node.membership.active():
             if dot and node.replicator.count_unacked(peer.id) == 0:
                 assert processes[peer.id].store.has_applied(dot), "a peer lacks an acked write"
 
     def check_writers(self) -> None:
-        """No two nodes write to the same replica, or are entitled to do so later."""
+        """Assert that no two nodes write to the same replica, or are entitled to do so later."""
         writers: list[str] = []
         for node in self.network.alive():
             writers += internals.writable_replicas(node)
         assert len(set(writers)) == len(writers), "a replica has two writers"
 
     def check_members(self, node: Node, processes: dict[str, Node]) -> None:
-        """Only a peer itself can refute that it has failed."""
+        """Assert that a peer's suspicion or death is refuted only by the peer itself."""
         for peer in node.membership.known():
             own = processes[peer.id].membership.own
             assert peer.incarnation <= own.incarnation, "a third node refuted a suspicion"
             if peer.state is State.DEAD:
-                self.dead[node, peer.id] = peer.incarnation
+                self.dead_incarnations[node, peer.id] = peer.incarnation
             else:
-                assert peer.incarnation > self.dead.get((node, peer.id), 0), (
-                    "gossip revived a peer"
-                )
+                dead_incarnation = self.dead_incarnations.get((node, peer.id), 0)
+                assert peer.incarnation > dead_incarnation, "gossip revived a peer"
 
     def check_clock(self, node: Node) -> None:
-        """A node uses the wrong time only if its own clock is wrong and it has no other."""
+        """Assert that a wrong clock misleads only its own node, and only without other clocks."""
         if node.knows_time and not node.has_correct_time:
             assert node.address == self.skewed_machine.address, "a wrong clock misled another node"
             has_other_clock = any(node.clock.skew(peer.id) for peer in node.membership.active())
             assert not has_other_clock, "a node trusts its own clock over the others"
 
-    def check_time(self) -> None:
-        """Cluster time and windowed counts are correct once the skewed clock is gone."""
+    def check_time_recovered(self) -> None:
+        """Assert that cluster time and windowed counts are correct after a wrong clock is gone."""
         for node in self.network.alive():
             assert node.has_correct_time, "the cluster time has not recovered"
-            assert node.store.value(HOURLY, EPOCH_S) == 1, "a wrong clock destroyed counts"
+            assert node.store.value(HOURLY_COUNTER, EPOCH_S) == 1, "a wrong clock destroyed counts"
 
 
 def knows(node: Node, other: Node) -> bool:
+    """Return whether `node` lists `other` as a member that has not left."""
     peer = node.membership.get(other.id)
     return peer is not None and peer.state is not State.LEFT
 

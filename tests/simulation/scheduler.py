@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from math import inf
 from types import SimpleNamespace
+from typing import NamedTuple
 from unittest import mock
 
 from greenlet import getcurrent, greenlet
@@ -23,7 +24,7 @@ TICK_S = 1e-7  # every step takes some time, as it does on a real clock
 
 @dataclass(eq=False)
 class Process:
-    """Threads that crash and pause together."""
+    """A simulated process: a group of tasks that crash and pause together."""
 
     alive: bool = True
     paused_until: float = 0.0
@@ -35,7 +36,7 @@ class Task(greenlet):
     def __init__(self, process: Process, target: Callable[[], object], parent: greenlet) -> None:
         super().__init__(target, parent)
         self.process = process
-        self.wakeup = 0  # the number of the only scheduled event that may resume it
+        self.latest_event = 0  # only the event with this number resumes the task; others are stale
         self._trace = threading.gettrace()
 
     def resume(self, *, kill: bool = False) -> None:
@@ -57,12 +58,20 @@ class Task(greenlet):
             sys.settrace(scheduler_trace)
 
 
+class Wakeup(NamedTuple):
+    """A scheduled event that resumes a task. `number` orders simultaneous events."""
+
+    due_at: float
+    number: int
+    task: Task
+
+
 class Scheduler:
     """Runs tasks in the order of their wake-up times."""
 
     def __init__(self) -> None:
         self.now = 0.0
-        self._events: list[tuple[float, int, Task]] = []  # a heap
+        self._events: list[Wakeup] = []  # a heap, with the earliest wake-up first
         self._numbers = itertools.count(1)
         self._main = getcurrent()
         self._tasks: list[Task] = []
@@ -73,19 +82,22 @@ class Scheduler:
         self.wake(task, delay_s)
 
     def wake(self, task: Task, delay_s: float = 0.0) -> None:
-        task.wakeup = next(self._numbers)
-        heapq.heappush(self._events, (self.now + max(delay_s, TICK_S), task.wakeup, task))
+        """Schedule a task to resume after a delay, replacing any wake-up that it already has."""
+        task.latest_event = next(self._numbers)
+        due_at = self.now + max(delay_s, TICK_S)
+        heapq.heappush(self._events, Wakeup(due_at, task.latest_event, task))
 
     def sleep(self, seconds: float | None) -> None:
-        """Suspend the current task until the time is up or it is woken."""
+        """Suspend the current task until it is woken or `seconds`, if given, have passed."""
         if seconds is not None:
             self.wake(getcurrent(), seconds)
         self._main.switch()
 
     def run_until(self, end: float) -> None:
-        while self._events and self._events[0][0] <= end:
+        """Advance the clock to the time `end`, running every task that becomes due."""
+        while self._events and self._events[0].due_at <= end:
             self.now, number, task = heapq.heappop(self._events)
-            if number != task.wakeup or not task.process.alive:
+            if number != task.latest_event or not task.process.alive:
                 continue
             if task.process.paused_until > self.now:
                 self.wake(task, task.process.paused_until - self.now)
@@ -107,7 +119,7 @@ class Scheduler:
         with (
             mock.patch("counter.runtime.workers.threading", simulated),
             mock.patch("counter.runtime.waiters.threading", simulated),
-            # Workers log exceptions and carry on. Here they should fail the test.
+            # Workers log exceptions and carry on, but here an exception should fail the test.
             mock.patch("counter.runtime.workers.log.exception", reraise),
         ):
             try:
@@ -123,6 +135,8 @@ def reraise(*_: object) -> None:
 
 
 class Condition(contextlib.nullcontext):
+    """A `threading.Condition` on the virtual clock. Tasks are not preempted, so it has no lock."""
+
     def __init__(self, scheduler: Scheduler) -> None:
         super().__init__()
         self._scheduler = scheduler
@@ -151,6 +165,8 @@ class Condition(contextlib.nullcontext):
 
 
 class Event:
+    """A `threading.Event` on the virtual clock."""
+
     def __init__(self, scheduler: Scheduler) -> None:
         self._condition = Condition(scheduler)
         self._is_set = False

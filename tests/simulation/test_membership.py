@@ -16,7 +16,7 @@ def nobody_is_dead(network):
 
 def test_a_seed_can_be_a_name_for_several_nodes_or_a_load_balancer(network):
     addresses = ["h1:1", "h2:1", "h3:1", "h4:1"]
-    network.names["all:1"] = network.balancers["balancer:1"] = addresses
+    network.dns["all:1"] = network.balancers["balancer:1"] = addresses
     for address in addresses[:3]:
         network.start(address, ["all:1"])
         network.run(0.3)
@@ -37,8 +37,9 @@ def test_a_cluster_larger_than_the_fanout_converges_and_detects_failures(network
 
 
 def test_a_sender_without_an_address_does_not_become_a_member(network):
-    """It could not be probed, so its failure would go undetected."""
-    node, sender = network.start("h1:1"), Member("99999999-0000-8000", "")
+    """A member without an address could not be probed, so its failure would go undetected."""
+    node = network.start("h1:1")
+    sender = Member("99999999-0000-8000", address="")
     node.membership.handle_join(JoinRequest([sender], "h1:1"), Caller(sender.id, is_retry=False))
     assert node.membership.known() == []
 
@@ -94,7 +95,7 @@ def test_an_operator_can_forget_a_dead_peer_at_any_node(network, trio):
 def test_joining_does_not_wait_for_a_seed_that_the_cluster_knows_is_dead(network, trio):
     network.partition({"h3:1"})
     network.run(20)
-    network.heal()  # it refutes its death, so gossip about its higher incarnation circulates
+    network.heal()  # h3 refutes its death, so gossip about its higher incarnation circulates
     network.run(20)
     network.kill("h3:1")
     network.run(60)
@@ -149,4 +150,6 @@ def test_a_node_without_seeds_is_found_quickly_after_a_long_outage(network):
         network.wait_until(network.is_healthy)
         network.shut_down("h1:1")
         network.run(outage_s)
-        network.wait_until(network.start("h1:1").store.values, timeout_s=DISCOVERY_GRACE_S)
+        restarted = network.start("h1:1")
+        has_counts = restarted.store.values
+        network.wait_until(has_counts, timeout_s=DISCOVERY_GRACE_S)

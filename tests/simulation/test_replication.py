@@ -17,11 +17,12 @@ from tests.simulation.network import NEVER, WAIT_TIMEOUT_S
 from tests.simulation.schedule import TOPOLOGIES
 
 
-def count(node, name="a"):
+def read_count(node, name="a"):
     return node.store.value(name, node.now())
 
 
 def fill(node, size):
+    """Increment the counters c0, c1, ... in one batch of `size` names."""
     node.store.increment_many({f"c{number}": 1 for number in range(size)}, node.now())
     node.push_soon()
 
@@ -51,7 +52,7 @@ def test_a_hung_peer_does_not_delay_pushes_to_the_others(network, trio):
     for expected in range(1, 50):
         trio[0].increment()
         network.run(0.2)
-        assert count(trio[1]) == expected
+        assert read_count(trio[1]) == expected
 
 
 def test_a_peer_acknowledges_increments_that_it_got_from_a_third_node(network, trio):
@@ -80,7 +81,7 @@ def test_replication_and_joining_keep_up_with_continuous_batches(network, trio, 
         fill(trio[0], 100)
         network.run(0.02)
     assert not newcomer.readiness.is_joining
-    assert all(count(node, "c0") > 120 for node in network.alive())
+    assert all(read_count(node, "c0") > 120 for node in network.alive())
 
 
 def test_a_transfer_that_makes_progress_outlasts_the_join_timeout(network, small_pages):
@@ -92,8 +93,8 @@ def test_a_transfer_that_makes_progress_outlasts_the_join_timeout(network, small
     assert network.counts_agree()
 
 
-def start_eight(network, topology, default_seeds=()):
-    """Start eight nodes at once. One that the topology gives no seeds gets `default_seeds`."""
+def start_eight_nodes(network, topology, default_seeds=()):
+    """Start eight nodes at once. A node without seeds in the topology uses `default_seeds`."""
     nodes = []
     for index in range(8):
         seeds = [f"h{other}:1" for other in TOPOLOGIES[topology](index, 8, network.rng)]
@@ -119,7 +120,7 @@ def test_joining_through_a_joining_node_waits_for_counts(network, small_pages, t
     network.delay_s = 0.1  # the transfer then outlasts the join timeout
     source = network.start("source:1")
     fill(source, 600)
-    nodes = start_eight(network, topology, default_seeds=["source:1"])
+    nodes = start_eight_nodes(network, topology, default_seeds=["source:1"])
     wait_until_joined(network, nodes, source.store.values())
 
 
@@ -146,7 +147,7 @@ def test_a_node_that_reaches_only_its_seed_catches_up_after_it(network, small_pa
 @pytest.mark.parametrize("topology", ["ring", "mesh"])
 def test_nodes_that_seed_each_other_do_not_deadlock(network, topology, fanout, caplog):
     network.config = replace(network.config, fanout=fanout)
-    nodes = start_eight(network, topology)
+    nodes = start_eight_nodes(network, topology)
     for node in nodes:
         node.increment()
     wait_until_joined(network, nodes, {"a": 8})
@@ -155,12 +156,12 @@ def test_nodes_that_seed_each_other_do_not_deadlock(network, topology, fanout, c
 
 def test_joining_through_a_node_with_a_late_seed_needs_no_heartbeat(network):
     network.config = replace(network.config, heartbeat_interval=60, peer_timeout=600)
-    network.names["late:1"] = []
+    network.dns["late:1"] = []
     network.start("h1:1", ["late:1"])
     node = network.start("h2:1", ["h1:1"])
     network.run(0.9)
     assert not node.has_joined()
-    network.names["late:1"] = ["h2:1"]
+    network.dns["late:1"] = ["h2:1"]
     network.wait_until(node.has_joined, timeout_s=WAIT_TIMEOUT_S)
 
 
@@ -194,7 +195,7 @@ def test_a_node_can_catch_up_from_one_that_is_stopping(network):
     stopping.stop()
     successor = network.start("h2:1", ["h1:1"])
     network.wait_until(successor.has_joined, timeout_s=3)
-    assert count(successor) == 1
+    assert read_count(successor) == 1
 
 
 def test_long_names_and_keys_fit_in_a_message(network):
@@ -208,16 +209,18 @@ def test_long_names_and_keys_fit_in_a_message(network):
 
 
 def test_cancellations_arrive_before_the_increments_that_they_cancel(network, small_pages):
-    node, other = network.start("h1:1"), CounterStore()
+    node = network.start("h1:1")
+    other = CounterStore()
     for key, store in itertools.product(range(30), (node.store, other)):
         store.increment_many({"a": 1}, now=0.0, key=str(key))
     send_changes(other, node.store)
-    node.store.expire(1e6, node.store.vector())
+    long_after_the_keys_expire = 1e6
+    node.store.expire(long_after_the_keys_expire, node.store.vector())
     newcomer = network.start("h3:1", ["h1:1"])
     values = set()
     for _ in range(200):
         network.run(0.01)
-        values.add(count(newcomer))
+        values.add(read_count(newcomer))
     assert max(values) == 30
 
 
@@ -230,7 +233,7 @@ def test_graceful_restarts_reuse_replicas(network, trio):
         assert network.shut_down(old.address) < 1
         network.start(old.address, old.config.peers)
         network.wait_until(network.is_healthy, timeout_s=3)
-    assert count(network.alive()[0]) == 30
+    assert read_count(network.alive()[0]) == 30
     assert len(network.alive()[0].store.vector()) <= 6
 
 
@@ -239,7 +242,8 @@ def test_a_retried_handoff_is_ignored(network, trio):
     network.run(1)
     request = HandoffRequest({replica: sequence})
     trio[1].replicator.handle_handoff(request, Caller(trio[0].id, is_retry=True))
-    assert trio[1].increment()[0] != replica
+    receivers_replica, _ = trio[1].increment()
+    assert receivers_replica != replica
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations(["h1:1", "h2:1", "h3:1"])))
@@ -253,7 +257,7 @@ def test_a_rolling_restart_of_a_chain_keeps_the_counts(network, order):
         node = network.start(address, seeds[address])
         network.wait_until(node.has_joined, timeout_s=20)
     network.run(3)
-    assert [count(node) for node in network.alive()] == [3, 3, 3]
+    assert [read_count(node) for node in network.alive()] == [3, 3, 3]
 
 
 @pytest.mark.parametrize("outage_s, unreplicated", [(2, 0), (99, 7)])
@@ -280,11 +284,12 @@ def test_a_stopping_node_warns_if_only_dead_peers_have_its_increments(network, t
 def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, trio):
     def read():
         outcome = reader.replicator.pull_from_all(WAIT_TIMEOUT_S, ignore_dead=False)
-        results.append((outcome.timed_out, count(reader)))
+        results.append((outcome.timed_out, read_count(reader)))
 
     reader, other, leaving = trio
     results = []
-    other.membership.on_heartbeat = reader.membership.on_heartbeat = lambda *_: None
+    for node in (reader, other):
+        node.membership.on_heartbeat = lambda *_: None  # disables anti-entropy
     network.cut_links |= {("h1:1", "h3:1"), ("h3:1", "h1:1")}
     leaving.store.increment("a", 1, leaving.now())
     leaving.paused_until = network.now + 0.2
@@ -335,17 +340,17 @@ def test_a_restored_snapshot_that_shuts_down_does_not_pass_on_its_fork(network, 
 
 
 def test_a_snapshot_from_before_the_first_write_keeps_its_increments(network, trio):
-    """Each copy then picks a replica of its own, so no sequence number is reused."""
+    """The original and the copy each create their own replica, so no dot is issued twice."""
     copy = restore_snapshot(network, trio[0], increments_before=0)
     assert wait_for_acks(copy, copy.store.increment("a", 5, copy.now()), nodes=3) == 3
     network.wait_until(network.counts_agree, timeout_s=20)
-    assert count(trio[1]) == 5
+    assert read_count(trio[1]) == 5
 
 
 def test_a_peer_that_was_rolled_back_is_sent_what_it_lost(network, trio):
     trio[0].increment()
     network.run(3)
-    network.cut_links |= {("h2:1", "h1:1"), ("h2:1", "h3:1")}  # it cannot pull
+    network.cut_links |= {("h2:1", "h1:1"), ("h2:1", "h3:1")}  # h2 cannot pull
     internals.wipe_store(trio[1])
     network.wait_until(network.counts_agree, timeout_s=3)
 

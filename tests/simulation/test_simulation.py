@@ -5,10 +5,11 @@ import pytest
 from tests.simulation.mutations import MUTATIONS, find_failure
 from tests.simulation.schedule import Simulation
 
+NORMAL_SEEDS = range(5)
 HEAVY_SEEDS = [pytest.param(seed, marks=pytest.mark.heavy) for seed in range(5, 100)]
 
 
-@pytest.mark.parametrize("seed", [*range(5), *HEAVY_SEEDS])
+@pytest.mark.parametrize("seed", [*NORMAL_SEEDS, *HEAVY_SEEDS])
 def test_every_node_shows_what_was_counted(seed):
     """Values match the oracle throughout the run, and all nodes eventually converge."""
     Simulation(seed).run()
