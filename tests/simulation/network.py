@@ -65,7 +65,8 @@ class Node(Process):
         self.address = address
         self.config = config
         self.stopping = False
-        self.unreplicated: int | None = None  # increments that a graceful shutdown took with it
+        # After a graceful shutdown, the number of increments that no peer had acknowledged.
+        self.unreplicated: int | None = None
 
         rng = network.rng
         self.store = CounterStore(
