@@ -22,7 +22,8 @@ RETRY_DELAY_S = 1.0
 PERMANENT_STATUSES = {400, 403, 409, 413, 422, 507}  # resending the same batch cannot help
 TIME_PROBLEMS = {"/problems/time-in-future", "/problems/window-expired"}
 
-Write = Callable[..., object]  # takes amounts, at, key and deadline, like increment_many
+# Sends one batch. It is called as write(amounts, at=..., key=..., deadline=...).
+Write = Callable[..., object]
 
 
 class Buffer:
@@ -70,7 +71,11 @@ class Buffer:
         return self._sender.get().flush(timeout)
 
     def close(self, timeout: float = 5.0) -> bool:
-        """Like `flush`, but also stop the thread. A later `add` restarts it."""
+        """Flush the buffer and stop its thread, which a later `add` restarts.
+
+        Returns:
+            True if everything was counted within `timeout` seconds, as for `flush`.
+        """
         return self._sender.get().close(timeout)
 
     def __enter__(self) -> "Buffer":
@@ -82,14 +87,22 @@ class Buffer:
 
 @dataclass
 class Batch:
-    """Sums that belong to the same time window, or that have no window."""
+    """Sums that belong to the same time window, or that have no window.
+
+    Attributes:
+        first_added: The monotonic time of the first increment.
+        last_added: The monotonic time of the latest increment.
+        key: The idempotency key of an attempt that may have been counted. Retries reuse it.
+        at: The Unix time that selects the window.
+        time_was_rejected: A node has rejected `at`, so the clock is synced before the retry.
+    """
 
     is_windowed: bool
-    first_added: float  # monotonic
+    first_added: float
     last_added: float
     amounts: dict[str, int] = field(default_factory=dict)
-    key: str | None = None  # set once an attempt may have been counted
-    at: float | None = None  # the Unix time that selects the window
+    key: str | None = None
+    at: float | None = None
     time_was_rejected: bool = False
 
     def split(self) -> list["Batch"]:
@@ -121,12 +134,14 @@ class Sender:
         self._pid = os.getpid()
 
         self._changed = threading.Condition()  # guards everything below
-        self._open: dict[tuple[WindowSpec, int] | None, Batch] = {}  # by window and its start
+        # The batches that still accept increments, by (window spec, window start). Counters
+        # without a window share the batch under None.
+        self._open: dict[tuple[WindowSpec, int] | None, Batch] = {}
         self._open_sums = 0
         self._queue: list[Batch] = []
         self._rounds_started = 0
         self._rounds_finished = 0
-        self._round_awaited = 0
+        self._round_awaited = 0  # a flush is waiting for this round, so it starts without delay
         self._running = False
         self._closing = False
         self._overflowing = False
@@ -154,7 +169,7 @@ class Sender:
                 self._overflowing = True
         if is_first_drop:
             log.error("buffer is full, dropping new names: capacity=%d", self._capacity)
-        if multiprocessing.util.is_exiting():  # too late for the exit hook
+        if multiprocessing.util.is_exiting():  # the exit hook may already have run
             self._close_at_exit()
 
     def pending(self) -> dict[str, int]:
@@ -177,7 +192,8 @@ class Sender:
             self._changed.notify_all()
             send_inline = not self._running and self._rounds_finished < target
             if send_inline:  # the thread could not be started
-                self._running = self._closing = True
+                self._running = True
+                self._closing = True
         if send_inline:
             self._run(ends_at)
         with self._changed:
@@ -215,7 +231,8 @@ class Sender:
             self._start_thread()
 
     def _start_thread(self) -> None:
-        # Unlike atexit, this also runs in multiprocessing children, and forks ignore it.
+        # Unlike an atexit hook, a finalizer also runs when a multiprocessing child exits, and
+        # only in the process that registered it.
         if self._exit_hook is None:
             self._exit_hook = multiprocessing.util.Finalize(
                 None, self._close_at_exit, exitpriority=0
@@ -226,16 +243,17 @@ class Sender:
             self._running = True
 
     def _run(self, ends_at: float = math.inf) -> None:
-        # Under gevent this thread is a greenlet, which survives a fork.
+        # Under gevent this thread is a greenlet, which survives a fork. The pid check keeps a
+        # child from sending its parent's batches.
         while (batch := self._next_batch(ends_at)) and os.getpid() == self._pid:
             try:
-                remainder = self._send(batch, min(ends_at, time.monotonic() + self._timeout))
+                replacements = self._send(batch, min(ends_at, time.monotonic() + self._timeout))
             except Exception as error:  # nothing may kill the thread
                 log.warning("retrying batch: names=%d reason=%r", len(batch.amounts), error)
                 time.sleep(max(0, min(RETRY_DELAY_S, ends_at - time.monotonic())))
                 continue
             with self._changed:
-                self._queue = remainder + self._queue[1:]
+                self._queue = replacements + self._queue[1:]  # `batch` was the head of the queue
 
     def _next_batch(self, ends_at: float) -> Batch | None:
         """Wait for a batch to send. Return None once closed and empty, or out of time."""
@@ -269,7 +287,11 @@ class Sender:
         return True
 
     def _send(self, batch: Batch, ends_at: float) -> list[Batch]:
-        """Send a batch and return the batches that replace it. Raise to have it retried."""
+        """Send a batch, and return the batches to queue in its place: none if it was counted.
+
+        Raises:
+            CounterError: The attempt failed, and the same batch should be retried.
+        """
         if batch.is_windowed and batch.key is None:  # a retry has to repeat the same time
             self._clock.sync(ends_at, force=batch.time_was_rejected)
             # The midpoint stays inside the window even if the offset has shifted slightly.
@@ -291,11 +313,11 @@ class Sender:
 
     def _salvage(self, batch: Batch, error: Refused) -> list[Batch]:
         """Return the batches to send in place of a rejected one, or [] after dropping it."""
-        is_invalid = (error.status, error.type) == (400, "about:blank")
+        is_malformed = error.status == 400 and error.type == "about:blank"
         if error.type in TIME_PROBLEMS:
             if not batch.time_was_rejected:
                 return [replace(batch, time_was_rejected=True)]
-        elif len(batch.amounts) > 1 and (batch.key is None or is_invalid):
+        elif len(batch.amounts) > 1 and (batch.key is None or is_malformed):
             # Bisect to isolate the offending name. The halves get new keys, which is safe only
             # if no node has counted the batch: no attempt was ambiguous, or it is malformed.
             return replace(batch, key=None).halve()

@@ -1,4 +1,4 @@
-"""The `Counters` class."""
+"""The client's public API: `Counters`, with read-your-writes tracking and event streams."""
 
 import contextlib
 import json
@@ -32,10 +32,10 @@ from .results import (
 from .router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
 from .sessions import new_key, replica_of
 
-NO_KEY = ""  # as the key of an increment, turns deduplication off
+NO_KEY = ""  # passing this key to `increment` turns deduplication off
 MAX_SERVER_WAIT_S = 60.0
 MAX_TRACKED_REPLICAS = 8
-PAGE_SIZE = 1000  # the server's maximum
+PAGE_SIZE = 1000  # the maximum number of counters that a node lists in one response
 STREAM_READ_BYTES = 8192
 
 
@@ -155,9 +155,9 @@ class Counters:
         query = {"amount": amount, "min": min, "max": max, "at": _format_time(at)}
         query |= self._wait_options(acks, durable, deadline)
         affinity = self._affinity(name, bounded=min is not None or max is not None)
-        request = Request("POST", _path("increment", name), query, affinity=affinity)
+        request = Request("POST", _counter_path("increment", name), query, affinity=affinity)
         ends_at = self._ends_at(deadline)
-        if amount == 0:  # nothing is written, so it needs no key and there is no id to track
+        if amount == 0:  # nothing is written, so no key is needed and there is no id to track
             return self._router.call(request, ends_at).count()
         if key == NO_KEY:
             return self._track_write(self._router.call, request, ends_at).count()
@@ -193,8 +193,8 @@ class Counters:
         ]
         if len(parts) == 1:
             return self._write(parts[0], key, ends_at).counts()
-        # A retry resends every part, so the cluster must remember all of their keys. That rules
-        # out session keys, each of which replaces the previous one.
+        # A retry resends every part, so the cluster must remember the key of each part. Session
+        # keys cannot be used, because a node remembers only the latest key of a session.
         batch_key = key or new_key(self._router.clock.now())
         return self._write_parts(parts, batch_key, ends_at)
 
@@ -208,7 +208,9 @@ class Counters:
             NotCounted: The reset was rejected, or no node accepted it. Nothing was changed.
             MayHaveCounted: The response was lost. Retry with `key=error.key`.
         """
-        request = Request("POST", _path("reset", name), {"to": to}, affinity=self._affinity(name))
+        request = Request(
+            "POST", _counter_path("reset", name), {"to": to}, affinity=self._affinity(name)
+        )
         return self._write(request, key, self._ends_at()).count()
 
     def buffer(self, *, interval: float = 0.05, most: int = 100_000, acks: int = 1) -> Buffer:
@@ -276,7 +278,7 @@ class Counters:
         An outage does not raise `Unreachable`; the client keeps trying to reconnect.
         """
         streams = self._streams.get()
-        request = Request("GET", _path("watch", name))
+        request = Request("GET", _counter_path("watch", name))
         previous = None
         while not streams.closed.is_set():
             try:
@@ -302,22 +304,24 @@ class Counters:
             Unreachable: No node responded. If only some fail, they are listed as problems.
         """
         views: dict[str, Mapping[str, Any]] = {}
-        urls: dict[str, str] = {}  # by node id, since a node may have several URLs
+        urls_by_id: dict[str, str] = {}  # a node with several URLs is reported under the first
         problems = []
         for response in self._router.survey(self._ends_at(deadline)):
             url = response.node.url
             if response.outcome is Outcome.OK:
                 node_id = response.json["self"]["id"]
-                if node_id not in urls:
-                    urls[node_id] = url
+                if node_id not in urls_by_id:
+                    urls_by_id[node_id] = url
                     views[url] = response.json
-            elif response.node.id not in urls:
+            elif response.node.id not in urls_by_id:
                 problems.append(f"{url} is not responding: {response.detail}")
         for url, view in views.items():
-            lost = [peer["address"] for peer in view["peers"] if peer["state"] != "active"]
-            unknown = urls.keys() - {node["id"] for node in (view["self"], *view["peers"])}
-            problems += [f"{url} cannot reach {address}" for address in lost]
-            problems += [f"{url} has not discovered {urls[node_id]}" for node_id in unknown]
+            for peer in view["peers"]:
+                if peer["state"] != "active":
+                    problems.append(f"{url} cannot reach {peer['address']}")
+            known_ids = {member["id"] for member in (view["self"], *view["peers"])}
+            for node_id in urls_by_id.keys() - known_ids:
+                problems.append(f"{url} has not discovered {urls_by_id[node_id]}")
         return Cluster(views, problems)
 
     def inspect(self, url: str, path: str) -> Response:
@@ -342,7 +346,10 @@ class Counters:
         acks: int,
         deadline: float,
     ) -> None:
-        """Write one of a buffer's batches. Insisting on acks would hold up all later ones."""
+        """Write one of a buffer's batches.
+
+        Too few acks only cause a warning, since waiting for more would delay all later batches.
+        """
         query = {
             "at": _format_time(at),
             **self._wait_options(acks, durable=False, deadline=deadline),
@@ -364,7 +371,8 @@ class Counters:
                 if index == 0 and isinstance(error, NotCounted):
                     raise
                 failure = MayHaveCounted(f"failed after counting {len(counts)} names: {error}")
-                failure.key, failure.tries = key, error.tries
+                failure.key = key
+                failure.tries = error.tries
                 raise failure from error
         return counts
 
@@ -392,13 +400,15 @@ class Counters:
         awaited = self._own_writes.ids
         if after:
             awaited += (after,)
-        if fresh:  # covers all earlier writes, so there is no need to list them
+        if fresh:  # a fresh read includes all earlier writes, so there is no need to list them
             query["fresh"] = str(fresh).lower()
         elif awaited:
             query["after"] = ",".join(awaited)
         if fresh or awaited:
-            query["timeout"] = self._server_wait(deadline)
-        request = Request("GET", _path("count", name), query, affinity=self._affinity(name))
+            query["timeout"] = self._server_wait_s(deadline)
+        request = Request(
+            "GET", _counter_path("count", name), query, affinity=self._affinity(name)
+        )
         try:
             return self._router.call(request, self._ends_at(deadline))
         except Unreachable as error:
@@ -422,16 +432,17 @@ class Counters:
         return time.monotonic() + seconds
 
     def _wait_options(self, acks: int, durable: bool, deadline: float | None) -> dict[str, Any]:
+        """Return the query parameters that make a node wait for replication or for its disk."""
         query: dict[str, Any] = {}
         if acks > 1:
             query["acks"] = acks
         if durable:
             query["durable"] = "true"
         if query:
-            query["timeout"] = self._server_wait(deadline)
+            query["timeout"] = self._server_wait_s(deadline)
         return query
 
-    def _server_wait(self, deadline: float | None) -> float:
+    def _server_wait_s(self, deadline: float | None) -> float:
         """Return how many seconds a node may block and still respond before we time out."""
         timeout = min(self._timeout, deadline or self._deadline_s)
         return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
@@ -446,7 +457,8 @@ class OwnWrites:
     def __init__(self, capacity: int) -> None:
         self.ids: tuple[str, ...] = ()  # newest first; a forked child inherits them
         self._capacity = capacity
-        # Guards updates of `ids`. The lambda looks up Lock late, as gevent may yet patch it.
+        # Guards updates of `ids`. The lambda defers the lookup of `threading.Lock`, which gevent
+        # may patch after the client is created.
         self._lock = ProcessLocal(lambda: threading.Lock())
 
     def add(self, increment_id: str) -> None:
@@ -455,15 +467,15 @@ class OwnWrites:
         with self._lock.get():
             # Threads can finish out of order. Ids end in a fixed-width sequence number, so the
             # greatest string is the replica's latest write.
-            same_replica = [id for id in self.ids if id.startswith(replica)]
+            same_replica = [each for each in self.ids if each.startswith(replica)]
+            other_replicas = [each for each in self.ids if not each.startswith(replica)]
             latest = max([increment_id, *same_replica])
-            others = [id for id in self.ids if not id.startswith(replica)]
-            self.ids = (latest, *others)[: self._capacity]
+            self.ids = (latest, *other_replicas)[: self._capacity]
 
     def discard(self, ids: tuple[str, ...]) -> None:
-        """Stop waiting for these writes."""
+        """Stop making reads wait for the increments with the given ids."""
         with self._lock.get():
-            self.ids = tuple(id for id in self.ids if id not in ids)
+            self.ids = tuple(each for each in self.ids if each not in ids)
 
 
 class EventStreams:
@@ -496,7 +508,8 @@ class EventStreams:
         """Interrupt all readers."""
         self.closed.set()
         for stream in self._open.copy():
-            with contextlib.suppress(OSError, ValueError, RuntimeError):  # it has just ended
+            # shutdown() raises one of these errors if the stream has ended in the meantime.
+            with contextlib.suppress(OSError, ValueError, RuntimeError):
                 stream.shutdown()
 
 
@@ -511,7 +524,7 @@ def _default_token(url_tokens: Iterable[str]) -> str:
     return read_token(path) if path else ""
 
 
-def _path(action: str, name: str) -> str:
+def _counter_path(action: str, name: str) -> str:
     if not name:
         raise ValueError("the counter name is empty")
     return f"/{action}/{quote(name, safe='')}"

@@ -4,7 +4,7 @@ A socket timeout applies to each system call separately and not at all to DNS, s
 resolver or a response that trickles in could block a call indefinitely.
 """
 
-# getaddrinfo() imports this lazily. A fork during that import would deadlock the child.
+# getaddrinfo() imports the IDNA codec lazily. A fork during that import would deadlock the child.
 import encodings.idna  # noqa: F401
 import http.client
 import io
@@ -36,7 +36,7 @@ def time_left(ends_at: float) -> float:
 
 
 def resolve(host: str, port: int, timeout: float) -> Sequence[tuple[Any, ...]]:
-    """Call getaddrinfo() with a timeout. A lookup cannot be cancelled, only abandoned."""
+    """Call getaddrinfo() with a timeout. A lookup that times out continues in its own thread."""
     result: futures.Future[Sequence[tuple[Any, ...]]] = futures.Future()
 
     def look_up() -> None:

@@ -24,12 +24,12 @@ import limits.aio.storage
 import limits.storage
 from limits.limits import GRANULARITIES
 
-from .client import Counters
+from .client import NO_KEY, Counters
 from .names import MAX_NAME_BYTES
 from .results import CounterError, MayHaveCounted, OutOfBounds, Unreachable
 
 MAX_KEY_LENGTH = 200  # longer keys are hashed
-HASH_LENGTH = 64  # SHA-256 in hex
+HASH_LENGTH = 64  # the number of hex digits in a SHA-256 digest
 MAX_PREFIX_BYTES = MAX_NAME_BYTES - len(":") - HASH_LENGTH
 SLOW_FAILURE_S = 0.25  # a call that takes longer to fail opens the circuit breaker
 CIRCUIT_OPEN_S = 2.0
@@ -50,7 +50,7 @@ class SlidingWindow(NamedTuple):
     previous: int
     current: int
     current_start: datetime
-    remaining_s: float  # until the current window ends
+    remaining_s: float  # the time until the current window ends
 
 
 class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounterSupport):
@@ -99,17 +99,17 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
         if amount == 0:
             return self.get(key)
         with self._circuit_breaker():
-            return self.counters.increment(self._name(key), amount, key="")
+            return self.counters.increment(self._counter_name(key), amount, key=NO_KEY)
 
     def get(self, key: str) -> int:
         """Return the current window's count."""
         with self._circuit_breaker():
-            return self.counters.count(self._name(key))
+            return self.counters.count(self._counter_name(key))
 
     def get_expiry(self, key: str) -> float:
         """Return the Unix time at which the limit resets, which is now if it has no hits."""
         with self._circuit_breaker():
-            [(start, count)] = self.counters.windows(self._name(key), last=1)
+            [(start, count)] = self.counters.windows(self._counter_name(key), last=1)
         if count == 0:
             return time.time()
         return start.timestamp() + period_of(key)
@@ -127,7 +127,11 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
         with self._circuit_breaker():
             try:
                 self.counters.increment(
-                    self._name(key), amount, max=allowance, at=window.current_start, key=""
+                    self._counter_name(key),
+                    amount,
+                    max=allowance,
+                    at=window.current_start,
+                    key=NO_KEY,
                 )
             except OutOfBounds:
                 return False
@@ -160,7 +164,7 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
 
     def clear(self, key: str) -> None:
         """Forget all hits of one limit."""
-        self._clear(self._name(key))
+        self._clear(self._counter_name(key))
 
     def clear_sliding_window(self, key: str, expiry: int) -> None:
         """Forget all hits of one limit."""
@@ -168,7 +172,9 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
 
     def _read_sliding_window(self, key: str, expiry: int) -> SlidingWindow:
         with self._circuit_breaker():
-            (_, previous), (start, current) = self.counters.windows(self._name(key), last=2)
+            (_, previous), (start, current) = self.counters.windows(
+                self._counter_name(key), last=2
+            )
             elapsed = self.counters.now() - start.timestamp()
         remaining_s = min(max(expiry - elapsed, 0), expiry)
         return SlidingWindow(previous, current, start, remaining_s)
@@ -182,7 +188,8 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
                     self.counters.increment(name, -count, min=0, at=start)
         return bool(windows)
 
-    def _name(self, key: str) -> str:
+    def _counter_name(self, key: str) -> str:
+        """Return the windowed counter that stores a limit's hits."""
         name = quote(key, safe="", errors="surrogatepass").replace("%2F", ":")
         if len(name) > self._max_key_length:
             name = hashlib.sha256(name.encode()).hexdigest()
@@ -190,7 +197,7 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
 
     @contextlib.contextmanager
     def _circuit_breaker(self) -> Iterator[None]:
-        """After a call has timed out, fail the next ones without waiting."""
+        """After a call has timed out, make calls fail immediately for `CIRCUIT_OPEN_S`."""
         started_at = time.monotonic()
         if started_at < self._circuit_open_until:
             raise Unreachable("not sent, because the previous request timed out")
@@ -256,7 +263,7 @@ def period_of(key: str) -> int:
     Raises:
         ValueError: The key was not produced by `RateLimitItem.key_for`.
     """
-    match = re.search(r"/([0-9]+)/(\w+)$", key)
-    if match is None or match[2] not in GRANULARITIES:
+    match = re.search(r"/(?P<multiple>[0-9]+)/(?P<unit>\w+)$", key)
+    if match is None or match["unit"] not in GRANULARITIES:
         raise ValueError(f"{key!r} is not a RateLimitItem key")
-    return int(match[1]) * GRANULARITIES[match[2]].GRANULARITY.seconds
+    return int(match["multiple"]) * GRANULARITIES[match["unit"]].GRANULARITY.seconds

@@ -16,7 +16,7 @@ MAX_BODY_BYTES = 63 * 1024  # nodes accept 64 KiB
 DEFAULT_KEEP = 60
 
 UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
-FIRST_MONDAY = -3 * 86_400  # the Unix epoch was a Thursday
+FIRST_MONDAY = -3 * 86_400  # weeks start on Monday, but the Unix epoch was a Thursday
 
 WINDOW_SUFFIX = re.compile(r"([1-9][0-9]{0,7})(mo|[smhdw])(?::([1-9][0-9]{0,3}))?")
 NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
@@ -53,12 +53,14 @@ class WindowSpec:
         """Return the start of the window `shift` windows after the one at a Unix time."""
         if self.unit == "mo":
             date = time.gmtime(timestamp)
-            index = ((date.tm_year - 1970) * 12 + date.tm_mon - 1) // self.width
+            months_since_epoch = (date.tm_year - 1970) * 12 + date.tm_mon - 1
+            index = months_since_epoch // self.width
             years, month = divmod((index + shift) * self.width, 12)
             return calendar.timegm((1970 + years, month + 1, 1, 0, 0, 0))
         origin = FIRST_MONDAY if self.unit == "w" else 0
         seconds = self.width * UNIT_SECONDS[self.unit]
-        return origin + (int((timestamp - origin) // seconds) + shift) * seconds
+        index = int((timestamp - origin) // seconds)
+        return origin + (index + shift) * seconds
 
 
 def window_spec(name: str) -> WindowSpec | None:
@@ -71,7 +73,8 @@ def _parse_suffix(suffix: str) -> WindowSpec | None:
     match = WINDOW_SUFFIX.fullmatch(suffix)
     if match is None:
         return None
-    return WindowSpec(int(match[1]), match[2], int(match[3] or DEFAULT_KEEP))
+    width, unit, keep = match.groups()
+    return WindowSpec(int(width), unit, int(keep or DEFAULT_KEEP))
 
 
 def split_batch(
@@ -82,12 +85,14 @@ def split_batch(
     The split is deterministic, so a retry produces the same parts.
     """
     initial_size = sum(_entry_size(name, amount) for name, amount in include.items())
-    part, size = dict(include), initial_size
+    part = dict(include)
+    size = initial_size
     for name, amount in sorted(amounts.items()):
         entry_size = _entry_size(name, amount)
         if part and (len(part) == MAX_BATCH_NAMES or size + entry_size > MAX_BODY_BYTES):
             yield part
-            part, size = dict(include), initial_size
+            part = dict(include)
+            size = initial_size
         part[name] = amount
         size += entry_size
     if amounts:

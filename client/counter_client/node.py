@@ -23,8 +23,8 @@ from .sessions import SessionPool
 
 log = logging.getLogger("counter_client")
 
-COOLDOWN_S = 5.0  # how long a failed node is tried last
-SERVER_WAIT_MARGIN = 1.5  # a node that is asked to wait N seconds may take this many times N
+COOLDOWN_S = 5.0  # after a failure, a node is tried last for this long
+SERVER_WAIT_MARGIN = 1.5  # a node that is asked to wait N seconds may take 1.5 N to respond
 MAX_IDLE_CONNECTIONS = 128
 HEADER_VALUE = re.compile(r"[!-~]*")
 SERVER_URL = re.compile(r"(?:(?P<scheme>\w+)://)?(?:(?P<credentials>.*)@)?(?P<location>.*)")
@@ -117,12 +117,13 @@ class Outcome(enum.Enum):
     NOT_SAFE = enum.auto()  # applied, but `acks` or `durable` timed out
     REJECTED = enum.auto()  # not applied, and other nodes would reject it too
     UNAVAILABLE = enum.auto()  # not applied, but another node may accept it
-    NOT_SENT = enum.auto()  # no connection
-    UNKNOWN = enum.auto()
+    NOT_SENT = enum.auto()  # not applied, because no connection was established
+    UNKNOWN = enum.auto()  # possibly applied; the response was lost or is inconclusive
 
 
 def classify(status: int, content_type: str, problem: str | None) -> Outcome:
     """Interpret a response, which may be a proxy's error page rather than a node's."""
+    # A node sends JSON or Prometheus metrics, whereas a proxy's pages are HTML or plain text.
     from_node = content_type.startswith(("application/", "text/plain; version="))
     if status == 200 and from_node:
         return Outcome.OK
@@ -147,15 +148,15 @@ class Response:
     json: Mapping[str, Any] = field(default_factory=dict)
     retry_after: float = 0.0
     replayed: bool = False
-    stream: urllib3.BaseHTTPResponse | None = None  # server-sent events, still unread
+    stream: urllib3.BaseHTTPResponse | None = None  # the unread body of an event stream
 
     @property
     def problem(self) -> str:
-        """The RFC 9457 problem type."""
+        """The RFC 9457 problem type, or "about:blank" if the response has none."""
         return str(self.json.get("type", "about:blank"))
 
     def count(self, value: int | None = None) -> Count:
-        """Annotate `value`, by default the response's own count, with the write's details."""
+        """Return `value`, or else the count in the response, with the details of the write."""
         count = Count(self.json.get("count", 0) if value is None else value)
         count.id = self.json.get("id", "")
         count.acks = self.json.get("acks", 1)
@@ -172,8 +173,8 @@ class Response:
 class Node:
     """One server, with its connections, sessions and recent health. Thread-safe.
 
-    A discovered node has a `node_id`, which is sent with every request. If another process
-    takes over the address, possibly one in a different cluster, it rejects these requests.
+    A discovered node has a `node_id`, which is sent with every request. A process that takes
+    over the address, possibly for a different cluster, has another id and rejects the requests.
     """
 
     def __init__(self, url: str, options: ConnectionOptions, node_id: str = "") -> None:
@@ -183,7 +184,7 @@ class Node:
         self._options = options
         self._location = urlsplit(url)
         self._pool = ProcessLocal(self._create_pool)
-        self._cooldown_until = 0.0  # monotonic; 0 while the node is healthy
+        self._failed_at: float | None = None  # monotonic time; None while the node is healthy
         self._headers = {"Counter-Node": node_id} if node_id else {}
         if options.token:
             self._headers["Authorization"] = f"Bearer {options.token}"
@@ -191,7 +192,8 @@ class Node:
     @property
     def failed_recently(self) -> bool:
         """Whether other nodes should be tried first."""
-        return time.monotonic() < self._cooldown_until
+        failed_at = self._failed_at  # read once, since another thread may clear it
+        return failed_at is not None and time.monotonic() < failed_at + COOLDOWN_S
 
     def close(self) -> None:
         """Close all idle connections. The next request opens a new one."""
@@ -200,18 +202,19 @@ class Node:
 
     def send(self, request: Request, timeout: float) -> Response:
         """Make one attempt and update the node's health. Failures are returned, not raised."""
-        if self._cooldown_until:
-            # Keep other threads away while this one finds out whether the node is back.
-            self._cooldown_until = time.monotonic() + COOLDOWN_S
+        if self._failed_at is not None:
+            # Restart the cooldown, so that only this thread tests whether the node is back.
+            self._failed_at = time.monotonic()
         response = self.probe(request, timeout)
-        # A node that was told to wait for its peers is not to blame if we hang up first.
-        had_time_to_respond = timeout > SERVER_WAIT_MARGIN * request.query.get("timeout", 0)
+        # A timeout is not the node's failure if the request asked it to wait for about as long.
+        server_wait_s = request.query.get("timeout", 0)
+        had_time_to_respond = timeout > SERVER_WAIT_MARGIN * server_wait_s
         if response.status or had_time_to_respond:
             self._update_health(response)
         return response
 
     def probe(self, request: Request, timeout: float) -> Response:
-        """Like `send`, but without affecting the node's health or logging a failure."""
+        """Make one attempt without updating the node's health or logging a failure."""
         if timeout <= 0:
             return Response(self, Outcome.NOT_SENT, "deadline exceeded")
         if log.isEnabledFor(logging.DEBUG):
@@ -272,12 +275,12 @@ class Node:
 
     def _update_health(self, response: Response) -> None:
         if response.outcome in (Outcome.UNAVAILABLE, Outcome.NOT_SENT, Outcome.UNKNOWN):
-            if not self._cooldown_until:
+            if self._failed_at is None:
                 problem = f" ({response.problem})" if "type" in response.json else ""
                 log.warning("node failed: node=%s reason=%s%s", self.url, response.detail, problem)
-            self._cooldown_until = time.monotonic() + COOLDOWN_S
-        elif self._cooldown_until:
-            self._cooldown_until = 0.0
+            self._failed_at = time.monotonic()
+        elif self._failed_at is not None:
+            self._failed_at = None
             log.info("node recovered: node=%s", self.url)
 
     def _as_curl(self, request: Request) -> str:

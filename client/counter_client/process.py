@@ -1,4 +1,4 @@
-"""Fork safety."""
+"""Per-process values, which keep a forked child from sharing state with its parent."""
 
 import os
 from collections.abc import Callable
@@ -17,7 +17,8 @@ class ProcessLocal(Generic[T]):
 
     def __init__(self, factory: Callable[[], T]) -> None:
         self._factory = factory
-        self._values: dict[int, T] = {}  # no lock, since a child could inherit it locked
+        # The values by pid. There is no lock, since a child could inherit it in a locked state.
+        self._values: dict[int, T] = {}
 
     def get(self) -> T:
         """Return the calling process's value. All of its threads get the same one."""

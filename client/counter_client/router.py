@@ -25,25 +25,28 @@ INITIAL_BACKOFF_S = 0.05
 MAX_BACKOFF_S = 1.0
 DISCOVERY_INTERVAL_S = 60.0
 CLOCK_SYNC_INTERVAL_S = 60.0
-DISCOVERY_SHARE = 1 / 3  # of a call's time; the rest is left for the request itself
+MAX_DISCOVERY_FRACTION = 1 / 3  # discovery may use this much of a call's remaining time
 
 GET_PEERS = Request("GET", "/peers")
 KEY_PROBLEMS = {"/problems/key-too-old", "/problems/key-reused", "/problems/session-stale"}
 
-jitter = random.SystemRandom()  # unlike the default generator, differs after any fork
+# The default generator would repeat its parent's numbers in a child that uWSGI has forked.
+jitter = random.SystemRandom()
 
 
 class ClusterClock:
     """Tracks cluster time as an offset from the monotonic clock.
 
-    This keeps keys and event times valid on a host whose wall clock is wrong.
+    Idempotency keys and event times use cluster time, so they are valid even on a host whose
+    wall clock is wrong.
     """
 
     def __init__(self, call: Callable[[Request, float], Response]) -> None:
         self.offset = time.time() - time.monotonic()  # a guess until the first sync
         self.monotonic: Callable[[], float] = time.monotonic
         self._call = call
-        self._synced_at = -math.inf  # wall clock, which keeps running during a suspend
+        # This is wall-clock time, because the monotonic clock stops while the host is suspended.
+        self._synced_at = -math.inf
 
     def now(self) -> float:
         """Return the estimated cluster time as Unix time, without blocking."""
@@ -82,16 +85,18 @@ class Router:
         self._connect_deadline = connect_deadline
         self._discover = discover
         self._has_discovered = False
-        self._discover_at = 0.0
+        self._next_discovery_at = time.monotonic()
         seeds = [Node(url, options) for url in dict.fromkeys(urls)]
-        self._seeds = ProcessLocal(lambda: jitter.sample(seeds, len(seeds)))  # spreads load
-        self._members: Sequence[Node] = ()  # discovered; replaced but never mutated
+        # Each process tries the seeds in its own random order, which spreads the load.
+        self._seeds = ProcessLocal(lambda: jitter.sample(seeds, len(seeds)))
+        # The discovered nodes. The list is replaced but never mutated, so it needs no lock.
+        self._members: Sequence[Node] = ()
 
     def nodes(self, affinity: str = "") -> list[Node]:
         """Return all nodes in the order in which to try them.
 
         With an affinity, the order comes from rendezvous hashing (Thaler and Ravishankar,
-        1998). All clients then agree on it, and a failure moves only that node's counters.
+        1998). All clients then agree on the order, and only a failed node's counters move.
         """
 
         def weight(node: Node) -> bytes:
@@ -102,7 +107,8 @@ class Router:
             nodes = sorted(self._members, key=weight) + sorted(self._seeds.get(), key=weight)
         else:
             nodes = [*self._seeds.get(), *self._members]
-        return sorted(dict.fromkeys(nodes), key=lambda node: node.failed_recently)
+        distinct = dict.fromkeys(nodes)  # a seed can also be a member
+        return sorted(distinct, key=lambda node: node.failed_recently)  # healthy nodes first
 
     def close(self) -> None:
         """Close all idle connections."""
@@ -134,24 +140,25 @@ class Router:
                 if response.outcome is Outcome.REJECTED or would_count_twice:
                     return accept_or_raise(request, failures)
                 retry_at[node] = time.monotonic() + response.retry_after
-                self._discover_at = 0.0  # the membership may have changed
+                self._next_discovery_at = now  # the membership may have changed
 
             now = time.monotonic()
             # Shorten the last pauses, so that a long one does not forfeit the remaining time.
             backoff = min(backoff, max(INITIAL_BACKOFF_S, (ends_at - now) / 2))
             earliest_retry_at = min(retry_at.values(), default=0)
             resume_at = max(now + jitter.uniform(0, backoff), earliest_retry_at)
-            last_round = failures[-len(nodes) :]
-            all_down = all(failure.outcome is Outcome.NOT_SENT for failure in last_round)
+            last_round = {failure.outcome for failure in failures[-len(nodes) :]}
+            if request.best_effort and Outcome.NOT_SAFE in last_round:
+                return accept_or_raise(request, failures)
+            all_down = all(outcome is Outcome.NOT_SENT for outcome in last_round)
             give_up_at = min(ends_at, give_up_connecting_at) if all_down else ends_at
-            was_counted = any(failure.outcome is Outcome.NOT_SAFE for failure in last_round)
-            if resume_at >= give_up_at or (request.best_effort and was_counted):
+            if resume_at >= give_up_at:
                 return accept_or_raise(request, failures)
             time.sleep(resume_at - now)
             backoff = min(2 * backoff, MAX_BACKOFF_S)
 
     def call_with_new_key(self, request: Request, ends_at: float) -> Response:
-        """Like `call`, but generate a key so that the write is applied exactly once."""
+        """Send a write under a generated idempotency key, so that it is applied exactly once."""
         try:
             return self._call_in_session(request, ends_at)
         except Refused as error:
@@ -161,7 +168,9 @@ class Router:
         return self._call_in_session(request, ends_at)
 
     def _call_in_session(self, request: Request, ends_at: float) -> Response:
-        sessions = self.nodes(request.affinity)[0].sessions.get()
+        """Send a write with a session's next key, or with an ordinary key if none is idle."""
+        preferred_node = self.nodes(request.affinity)[0]
+        sessions = preferred_node.sessions.get()
         session = sessions.take()
         now = self.clock.now()
         key = session.key(now) if session else new_key(now)
@@ -201,16 +210,17 @@ class Router:
 
     def _discover_if_due(self, ends_at: float) -> None:
         now = time.monotonic()
-        if not self._discover or now < self._discover_at:
+        if not self._discover or now < self._next_discovery_at:
             return
         source = self.nodes()[0]
         if source.failed_recently:
             return
         if self._has_discovered:
-            # Other threads carry on with the current members. The first time, they must ask
-            # too, or they would disagree with other clients about where a counter belongs.
-            self._discover_at = now + DISCOVERY_INTERVAL_S
-        ends_at = now + min(self._timeout / 2, (ends_at - now) * DISCOVERY_SHARE)
+            # Let other threads keep using the current members meanwhile. Before the first
+            # discovery there are none, so every thread discovers for itself. It would otherwise
+            # disagree with other clients about which node a counter belongs to.
+            self._next_discovery_at = now + DISCOVERY_INTERVAL_S
+        ends_at = now + min(self._timeout / 2, (ends_at - now) * MAX_DISCOVERY_FRACTION)
         response = source.send(GET_PEERS, self._attempt_timeout(ends_at))
         if response.outcome is Outcome.OK:
             known = self.nodes()
@@ -220,13 +230,18 @@ class Router:
                 node for node in members if node in known or self._verify(node, ends_at)
             ]
         self._has_discovered = True
-        self._discover_at = 0.0 if source.failed_recently else now + DISCOVERY_INTERVAL_S
+        self._next_discovery_at = now if source.failed_recently else now + DISCOVERY_INTERVAL_S
 
     def _list_members(self, response: Response) -> list[Node]:
-        """Return the members in a `GET /peers` response, unless the seeds cover them all."""
+        """Return the members in a `GET /peers` response.
+
+        If there are at least as many seeds as members, the seeds are assumed to be the whole
+        cluster, and the result is empty.
+        """
         peers: list[Mapping[str, Any]] = response.json.get("peers", [])
         seeds = {node.url: node for node in self._seeds.get()}
-        if len(peers) < len(seeds):
+        cluster_size = len(peers) + 1
+        if len(seeds) >= cluster_size:
             return []
         known = {(node.url, node.id): node for node in self._members}
         scheme = response.node.url.partition("://")[0]
@@ -247,7 +262,14 @@ class Router:
 
 
 def accept_or_raise(request: Request, failures: Sequence[Response]) -> Response:
-    """End a call that no node fully served: return a response that will do, or else raise."""
+    """End a call that no node fully served.
+
+    Returns:
+        A response with too few acks, if there is one and the request is `best_effort`.
+
+    Raises:
+        CounterError: There is no such response.
+    """
     for response in failures:
         if request.best_effort and response.outcome is Outcome.NOT_SAFE:
             return response
@@ -258,6 +280,7 @@ def to_error(request: Request, failures: Sequence[Response]) -> CounterError:
     """Summarize a request's failed attempts as the most informative exception."""
     tries = tuple((failure.node.url, failure.detail) for failure in failures)
     summary = "; ".join(f"{url}: {detail}" for url, detail in dict(tries).items())
+    # Where several attempts failed in the same way, the latest one is reported.
     by_outcome = {failure.outcome: failure for failure in failures}
     by_problem = {failure.problem: failure for failure in failures}
     error: CounterError

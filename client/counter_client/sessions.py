@@ -31,7 +31,8 @@ def new_key(now: float | None = None) -> str:
     now = time.time() if now is None else now
     millis = f"{int(now * 1000):012x}"
     rest = secrets.token_hex(9)
-    version, variant = "7", "a"
+    version = "7"
+    variant = "a"  # the hex digit must start with the bits 10
     return f"{millis[:8]}-{millis[8:]}-{version}{rest[:3]}-{variant}{rest[3:6]}-{rest[6:]}"
 
 
@@ -42,7 +43,7 @@ def replica_of(increment_id: str) -> str:
 
 @dataclass(frozen=True)
 class Session:
-    """A session, positioned at its next request.
+    """A numbered series of idempotency keys, and the number that its next request will use.
 
     Attributes:
         home: The id of the replica that the session is bound to.
@@ -59,7 +60,7 @@ class Session:
         return f"session:{self.id}/{self.home}/{self.number}/{int(now)}"
 
     def advance(self) -> "Session":
-        """Return the session positioned at the following request."""
+        """Return a copy of the session with the next request number."""
         return replace(self, number=self.number + 1)
 
 

@@ -69,7 +69,7 @@ class FakeCounters(Counters):
 
 
 class _FakeClock(ClusterClock):
-    """Follows a test's clock, however it jumps."""
+    """A cluster clock that always reports the time of the test's `now` function."""
 
     def __init__(self, now: Callable[[], float], raise_if_failing: Callable[[], None]) -> None:
         self.offset = 0.0
@@ -91,12 +91,14 @@ class _FakeRouter(Router):
         self._raise_if_failing = raise_if_failing
         [self._node] = self.nodes()
         self._lock = threading.Lock()  # guards the dictionaries below
-        self._values: dict[tuple[str, int], int] = {}  # by name and window start
-        self._records: dict[str, tuple[object, str]] = {}  # (request, increment id) by key
+        # Counter values by (name, window start).
+        self._values: dict[tuple[str, int], int] = {}
+        # The content of each request and its increment id, by idempotency key.
+        self._records: dict[str, tuple[object, str]] = {}
 
     def call(self, request: Request, ends_at: float) -> Response:
         self._raise_if_failing()
-        action, _, name = unquote(request.path[1:]).partition("/")
+        action, _, name = unquote(request.path.removeprefix("/")).partition("/")
         query = {key: value for key, value in request.query.items() if value is not None}
         with self._lock:
             match action:
@@ -121,10 +123,12 @@ class _FakeRouter(Router):
         content = (request.path, query.get("amount"), query.get("to"), request.body)
         key = request.key or new_key()
         replayed = key in self._records
+        minimum = query.get("min", -math.inf)
+        maximum = query.get("max", math.inf)
         if not replayed:
             for name, amount in amounts.items():
                 value = self._value(name, at)
-                if not query.get("min", -math.inf) <= value + amount <= query.get("max", math.inf):
+                if not minimum <= value + amount <= maximum:
                     window_end = _window_start(name, at, shift=1)
                     retry_after = max(0, math.ceil(window_end - self._now()))
                     raise self._reject(

@@ -120,7 +120,11 @@ def reset(invocation: Invocation, name: str, to: int, key: str | None) -> None:
 
 
 class GetCommand(click.Command):
-    """Accepts `--fresh=active`. With an optional value, `--fresh NAME` would consume NAME."""
+    """A command that accepts both `--fresh` and `--fresh=active`.
+
+    They are two flags internally. If `--fresh` took an optional value, click would read NAME
+    in `get --fresh NAME` as that value.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         args = ["--fresh-active" if arg == "--fresh=active" else arg for arg in args]

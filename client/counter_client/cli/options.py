@@ -25,7 +25,9 @@ from ..sessions import new_key
 MAX_COMPLETIONS = 1000
 COMPLETION_TIMEOUT_S = 1.0
 DEFAULT_TIMEOUT_S = 10.0
-READ_CONNECT_SHARE = 0.2  # of the timeout; only writes wait out an outage
+# While no node is listening, a read gives up after this fraction of the timeout. A write keeps
+# trying for the whole timeout.
+READ_CONNECT_FRACTION = 0.2
 
 
 class ExitStatus(enum.IntEnum):
@@ -71,7 +73,7 @@ class Invocation:
             token=read_token(self.token_file) if self.token_file else None,
             ca_file=self.ca,
             deadline=timeout,
-            connect_deadline=math.inf if writing else timeout * READ_CONNECT_SHARE,
+            connect_deadline=math.inf if writing else timeout * READ_CONNECT_FRACTION,
             discover=False,
         )
         return click.get_current_context().with_resource(counters)
@@ -79,6 +81,7 @@ class Invocation:
     def generate_key(self) -> str:
         """Return a new idempotency key, and include it in `retry_command`."""
         key = new_key()
+        # Options must come before a "--".
         end = self.arguments.index("--") if "--" in self.arguments else len(self.arguments)
         self.arguments[end:end] = ["--key", key]
         return key
@@ -120,7 +123,10 @@ def discard_unwritable_output() -> None:
 
 @contextlib.contextmanager
 def tolerate_output_errors() -> Iterator[None]:
-    """Only warn if a write's result cannot be printed. Failing would invite a second write."""
+    """Turn a failure to print a write's result into a warning.
+
+    After a non-zero exit status, the caller might repeat a write that was already counted.
+    """
     try:
         yield
     except OSError as error:

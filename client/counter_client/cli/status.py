@@ -15,7 +15,7 @@ from ..results import Unreachable
 from .options import ExitStatus, Invocation
 
 POLL_INTERVAL_S = 0.5
-CAPACITY_WARNING = 0.8  # fraction of a limit
+CAPACITY_WARNING_FRACTION = 0.8  # using more of a limit than this is reported as a problem
 
 
 @click.command()
@@ -65,7 +65,7 @@ def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
             problems.append(f"{url} cannot write its data file: {data['error']}")
         metrics = counters.inspect(url, "/metrics")
         if metrics.status == 200:
-            usages = near_capacity(metrics.body.decode())
+            usages = describe_high_usage(metrics.body.decode())
             problems += [f"{url} is using {usage}" for usage in usages]
         else:
             problems.append(f"cannot check the capacity of {url}: {metrics.detail}")
@@ -78,20 +78,22 @@ def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
 def summarize(url: str, view: Mapping[str, Any], is_ready: bool) -> str:
     """Format a node's `GET /peers` response as one tab-separated line."""
     data = view["self"]["data"]
-    lags = [peer["unconfirmed"] for peer in view["peers"]]  # None for a dead peer
-    replication = f"{lags.count(0)} of {len(lags)} peers in sync"
+    peers = view["peers"]
+    # A dead peer has no known lag.
+    lags = [peer["unconfirmed"] for peer in peers if peer["unconfirmed"] is not None]
+    replication = f"{lags.count(0)} of {len(peers)} peers in sync"
     if any(lags):
-        replication += f", up to {max(lag for lag in lags if lag)} increments behind"
+        replication += f", up to {max(lags)} increments behind"
     storage = f"file {data['lag_s']:.0f} s behind" if data else "no data file"
     state = "ready" if is_ready else "not ready"
     return "\t".join([url, state, view["self"]["version"], replication, storage])
 
 
-def near_capacity(metrics: str) -> Iterator[str]:
+def describe_high_usage(metrics: str) -> Iterator[str]:
     """Describe each gauge in a node's Prometheus metrics that is close to its limit."""
     samples = re.findall(r"^counter_(\w+) (\d+)$", metrics, re.MULTILINE)
     gauges = {name: int(value) for name, value in samples}
     for name, value in gauges.items():
         limit = gauges.get(f"{name}_limit", math.inf)
-        if value > CAPACITY_WARNING * limit:
+        if value > CAPACITY_WARNING_FRACTION * limit:
             yield f"{value:,} of {limit:,} {name.replace('_', ' ')}"

@@ -52,18 +52,18 @@ def import_counts(invocation: Invocation, file: TextIO, dry_run: bool, source: s
     content = json.dumps([source, sorted(amounts.items())])
     marker = f"imported:{hashlib.sha256(content.encode()).hexdigest()[:16]}"
     batches = list(split_batch(amounts, include={marker: 1}))
-    done = counters.count(marker, fresh=True)
+    batches_done = counters.count(marker, fresh=True)
     before = sum_counts(counters, amounts)
     if not dry_run:
         hidden = invocation.quiet or not sys.stderr.isatty()
-        remaining = range(done, len(batches))
+        remaining = range(batches_done, len(batches))
         with click.progressbar(remaining, file=sys.stderr, hidden=hidden) as indexes:
             for index in indexes:
                 counters.increment_many(batches[index], key=f"{marker}.{index}")
     after = sum_counts(counters, amounts)
     with tolerate_output_errors():
         click.echo(f"{len(amounts):,} counters in the file, total {sum(amounts.values()):,}")
-        click.echo(f"{done} of {len(batches)} batches were already imported")
+        click.echo(f"{batches_done} of {len(batches)} batches were already imported")
         click.echo(f"cluster total: {before:,} before, {after:,} now")
     return ExitStatus.OK
 
