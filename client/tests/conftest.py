@@ -1,3 +1,5 @@
+"""Fixtures that provide real nodes, scripted nodes and clients."""
+
 import contextlib
 import signal
 import subprocess
@@ -11,14 +13,21 @@ from tests.helpers import wait_until
 
 __all__ = ["counter_node"]
 
-if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # inherited from a background shell job
+BACKOFF_BEYOND_ANY_DEADLINE_S = 1e9
+
+# A shell starts background jobs with SIGINT ignored. Subprocesses would inherit that, and the
+# tests could not interrupt them.
+if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture
 def one_round(monkeypatch):
-    """Make calls fail after trying each node once, rather than at their deadline."""
-    monkeypatch.setattr("counter_client.router.INITIAL_BACKOFF_S", 1e9)
+    """Make calls fail after trying each node once, and make buffers retry without delay.
+
+    A call gives up as soon as its next backoff would end after the deadline.
+    """
+    monkeypatch.setattr("counter_client.router.INITIAL_BACKOFF_S", BACKOFF_BEYOND_ANY_DEADLINE_S)
     monkeypatch.setattr("counter_client.buffer.RETRY_DELAY_S", 0.001)
 
 
@@ -56,10 +65,16 @@ def connect(monkeypatch):
 
 
 @pytest.fixture
-def script():
-    """A factory for `ScriptedNode` servers."""
+def scripted_node():
+    """A factory that starts a `ScriptedNode` with the given actions, and closes it afterwards."""
     with contextlib.ExitStack() as stack:
-        yield lambda *actions: stack.enter_context(contextlib.closing(ScriptedNode(actions)))
+
+        def start(*actions):
+            node = ScriptedNode(actions)
+            stack.callback(node.close)
+            return node
+
+        yield start
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from counter_client import Counters
 SIZE = 3
 OPTIONS = ["--heartbeat-interval", "0.2", "--peer-timeout", "1.5", "--drain-timeout", "2"]
 FAULTS = ["kill", "stop", "pause", "partition", "full key table"]
-RESPONSE_LOSS = 0.02  # the probability that a client's connection is cut instead
-SENDER = re.compile(rb'"sender":"([^"]*)"')  # in a peer request
+RESPONSE_LOSS = 0.02  # the probability that a relay cuts a client's connection during a response
+SENDER = re.compile(rb'"sender":"([^"]*)"')  # finds the node id in the body of a peer request
 
 
 class Relay:
@@ -48,16 +48,18 @@ class Relay:
     def _serve(self, client):
         with client, contextlib.suppress(OSError):
             request, sender = identify(client)
-            if not self._allow(sender, False):
+            if not self._allow(sender, is_response=False):
                 return
             with socket.create_connection(("127.0.0.1", self._port)) as node:
                 for sock in (client, node):
                     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 node.sendall(request)
-                arguments = [node, client, sender, True]
-                responses = threading.Thread(target=self._copy, args=arguments, daemon=True)
+                copy_responses = functools.partial(
+                    self._copy, node, client, sender, is_response=True
+                )
+                responses = threading.Thread(target=copy_responses, daemon=True)
                 responses.start()
-                self._copy(client, node, sender, False)
+                self._copy(client, node, sender, is_response=False)
                 responses.join()
 
     def _copy(self, source, target, sender, is_response):
@@ -91,12 +93,14 @@ def free_port():
 
 
 class FaultyCluster:
-    """Each node has one relay for its peers, and one for clients at `urls`."""
+    """Three nodes, each behind one relay for its peers and one for clients, who use `urls`."""
 
     def __init__(self, seed):
         self._random = random.Random(seed)
         self._faults = itertools.cycle(self._random.sample(FAULTS, len(FAULTS)))
-        self._isolated = ()  # the port and id of a node that is partitioned from its peers
+        # During a partition, these identify the node that is cut off from its peers.
+        self._isolated_port = None
+        self._isolated_id = None
         self._ports = [free_port() for _ in range(SIZE)]
         self._peer_relays = [
             Relay(port, functools.partial(self._allow_peer, port)) for port in self._ports
@@ -144,9 +148,10 @@ class FaultyCluster:
             case "partition":
                 port = self._ports[index]
                 node_id = requests.get(f"http://127.0.0.1:{port}/peers").json()["self"]["id"]
-                self._isolated = (port, node_id)
+                self._isolated_port = port
+                self._isolated_id = node_id
                 time.sleep(duration_s)
-                self._isolated = ()
+                self._isolated_port = self._isolated_id = None
             case "full key table":
                 self._restart(index, signal.SIGKILL, "--max-idempotency-keys", "1")
                 time.sleep(duration_s)
@@ -155,7 +160,7 @@ class FaultyCluster:
         return fault
 
     def _allow_peer(self, port, sender, is_response):
-        return port not in self._isolated and sender not in self._isolated
+        return port != self._isolated_port and sender != self._isolated_id
 
     def _allow_client(self, sender, is_response):
         return not is_response or self._random.random() >= RESPONSE_LOSS

@@ -1,6 +1,6 @@
 """Runs the `limits` package's own tests against our storage.
 
-test_deployments.py copies this file into the test folder of its source distribution.
+test_deployments.py copies this file into the test folder of the `limits` source distribution.
 """
 
 import time
@@ -16,7 +16,10 @@ URI = "counter://"  # uses COUNTER_SERVERS
 
 @pytest.fixture(autouse=True)
 def align_with_a_window():
-    """Start just before a two-second window, as the tests expect the first hit to open one."""
+    """Start each test in an odd second, just before a two-second window begins.
+
+    The tests expect the first hit to open a window, but our windows are aligned to the clock.
+    """
     storage_from_string(URI).reset()
     while int(time.time()) % 2 == 0:
         time.sleep(0.01)

@@ -7,11 +7,14 @@ import socket
 import threading
 import time
 from http import HTTPStatus
+from typing import NamedTuple
 
 # Client options that keep tests from failing on a busy machine.
 GENEROUS_TIMEOUTS = {"timeout": 20, "connect_timeout": 20, "deadline": 60}
 
-ID = "3f0c8a52-91be-8c11-8000-000000000001"
+REPLICA = "3f0c8a52-91be-8c11"
+INCREMENT_ID = f"{REPLICA}-8000-000000000001"
+OTHER_REPLICA_INCREMENT_ID = "4f0c8a52-91be-8c11-8000-000000000001"
 
 
 def response(status, fields=None, content_type=None, **headers):
@@ -25,20 +28,26 @@ def response(status, fields=None, content_type=None, **headers):
     return "\r\n".join(lines).encode()
 
 
-COUNTED = response(200, {"id": ID, "name": "x", "count": 7, "counts": {"x": 7}})
+COUNTED = response(200, {"id": INCREMENT_ID, "name": "x", "count": 7, "counts": {"x": 7}})
 DEAD_NODE = "http://127.0.0.1:1"
 
 # Actions other than a prompt response.
-HANG = "hang"
-CUT = "cut"
-TRICKLE = "trickle"  # one byte at a time
+HANG = "hang"  # never respond
+CUT = "cut"  # close the connection without responding
+TRICKLE = "trickle"  # send COUNTED slowly, one byte at a time
+
+
+class ReceivedRequest(NamedTuple):
+    line: str  # the request line, such as "GET /count/x HTTP/1.1"
+    headers: dict[str, str]
+    body: bytes
 
 
 class ScriptedNode:
     """Performs one action per request, repeating the last one indefinitely.
 
     An action is a serialized response, one of the constants above, or an event to wait for
-    before sending COUNTED. `requests` records (request line, headers, body).
+    before sending COUNTED. `requests` lists a `ReceivedRequest` for each request so far.
     """
 
     def __init__(self, actions):
@@ -48,8 +57,9 @@ class ScriptedNode:
         self._closing = threading.Event()
         self._socket = socket.create_server(("127.0.0.1", 0))
         self._url = f"http://127.0.0.1:{self._socket.getsockname()[1]}"
-        self._threads = [threading.Thread(target=self._accept, daemon=True)]
-        self._threads[0].start()
+        self._connection_threads = []
+        self._accept_thread = threading.Thread(target=self._accept, daemon=True)
+        self._accept_thread.start()
 
     def __str__(self):
         return self._url
@@ -57,7 +67,7 @@ class ScriptedNode:
     @property
     def keys(self):
         """The idempotency key of each request."""
-        return [headers.get("Idempotency-Key") for _, headers, _ in self.requests]
+        return [request.headers.get("Idempotency-Key") for request in self.requests]
 
     def disconnect(self):
         """Close all connections, and return how many have been accepted so far."""
@@ -69,10 +79,10 @@ class ScriptedNode:
     def close(self):
         self._closing.set()
         self._socket.shutdown(socket.SHUT_RDWR)
-        self._threads[0].join()
+        self._accept_thread.join()
         self._socket.close()
         self.disconnect()
-        for thread in self._threads:
+        for thread in self._connection_threads:
             thread.join(5)
 
     def _accept(self):
@@ -83,7 +93,7 @@ class ScriptedNode:
                 return
             thread = threading.Thread(target=self._serve, args=[connection], daemon=True)
             self._connections.append(connection)
-            self._threads.append(thread)
+            self._connection_threads.append(thread)
             thread.start()
 
     def _serve(self, connection):
@@ -104,7 +114,7 @@ class ScriptedNode:
             name, _, value = header.partition(": ")
             headers[name] = value
         body = file.read(int(headers.get("Content-Length", 0)))
-        self.requests.append((line, headers, body))
+        self.requests.append(ReceivedRequest(line, headers, body))
         return True
 
     def _act(self, connection):
@@ -121,7 +131,7 @@ class ScriptedNode:
             for position in range(len(COUNTED)):
                 connection.sendall(COUNTED[position : position + 1])
                 time.sleep(0.05)
-        if isinstance(action, str):
+        if action in (HANG, CUT, TRICKLE):
             return False
         connection.sendall(action)
         return not re.search(b"\r\nconnection: close\r\n", action, re.IGNORECASE)

@@ -12,11 +12,12 @@ from unittest.mock import Mock
 import pytest
 from counter_client import Buffer, MayHaveCounted, Refused, Unreachable
 from counter_client.testing import FakeCounters
-from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, ID, response
+from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, INCREMENT_ID, response
 
 from tests.helpers import wait_until
 
 CLIENT = Path(__file__).parents[1]
+DAY_S = 86_400
 
 
 def run_program(text, url, prelude=""):
@@ -44,25 +45,27 @@ def test_sums_are_sent_by_name(shared_node, connect):
 
 
 @pytest.mark.parametrize(
-    "failures, keys",
+    "failures, distinct_keys",
     [
         ([CUT, CUT, CUT], 1),  # a new key could count twice
         ([response(503, Retry_After=60)], 2),  # after a long outage, the key would be too old
     ],
 )
-def test_batch_keeps_its_key_if_it_may_have_counted(script, connect, one_round, failures, keys):
-    node = script(*failures, COUNTED)
+def test_batch_keeps_its_key_if_it_may_have_counted(
+    scripted_node, connect, one_round, failures, distinct_keys
+):
+    node = scripted_node(*failures, COUNTED)
     buffer = connect(node).buffer(interval=60)
     buffer.add("x")
     buffer.add("y")
     assert buffer.close(60)
-    assert {body for _, _, body in node.requests} == {b'{"x": 1, "y": 1}'}
-    assert len(set(node.keys)) == keys
+    assert {request.body for request in node.requests} == {b'{"x": 1, "y": 1}'}
+    assert len(set(node.keys)) == distinct_keys
 
 
-def test_under_replicated_batch_is_not_retried(script, connect, caplog):
+def test_under_replicated_batch_is_not_retried(scripted_node, connect, caplog):
     """Retrying until a second node starts would hold up every later batch."""
-    node = script(response(202, {"id": ID, "acks": 1, "counts": {"x": 1}}))
+    node = scripted_node(response(202, {"id": INCREMENT_ID, "acks": 1, "counts": {"x": 1}}))
     buffer = connect(node).buffer(interval=60, acks=2)
     buffer.add("x")
     assert buffer.close(20)
@@ -83,9 +86,9 @@ def test_invalid_name_is_isolated_and_reported(shared_node, connect, caplog):
     assert "bad/../name" in caplog.text
 
 
-def test_retry_after_the_idempotency_window_is_dropped(script, connect, one_round, caplog):
+def test_retry_after_the_idempotency_window_is_dropped(scripted_node, connect, one_round, caplog):
     """Once the key has expired, there is no way to tell whether the batch was counted."""
-    node = script(CUT, response(400, {"type": "/problems/key-too-old"}), COUNTED)
+    node = scripted_node(CUT, response(400, {"type": "/problems/key-too-old"}), COUNTED)
     buffer = connect(node).buffer(interval=60)
     buffer.add("x")
     buffer.add("y")
@@ -119,7 +122,14 @@ def test_sums_survive_a_temporary_rejection(one_round, caplog):
     counters.error = None
     assert buffer.close()
     assert counters.count("a") == 2
-    buffer.add("a")  # restarts the thread
+
+
+def test_adding_to_a_closed_buffer_restarts_it():
+    counters = FakeCounters()
+    buffer = counters.buffer(interval=0.01)
+    buffer.add("a", 2)
+    assert buffer.close()
+    buffer.add("a")
     assert buffer.flush()
     assert counters.count("a") == 3
 
@@ -179,9 +189,9 @@ def test_forked_child_starts_empty(shared_node, connect, fork):
     assert connect(shared_node).count(fork) == 301
 
 
-def test_adding_does_not_wait_for_the_nodes(script, connect):
+def test_adding_does_not_wait_for_the_nodes(scripted_node, connect):
     release = threading.Event()
-    node = script(release, COUNTED)
+    node = scripted_node(release, COUNTED)
     buffer = connect(node).buffer(interval=0.001)
     buffer.add("x")
     wait_until(lambda: node.requests)
@@ -211,7 +221,8 @@ def test_url_paths_are_valid_names(shared_node, connect):
 
 
 def test_views_delayed_past_midnight_count_on_their_own_day(one_round):
-    now = 86_400 * 20_000 - 1
+    midnight = 20_000 * DAY_S
+    now = midnight - 1
     counters = FakeCounters(lambda: now)
     counters.error = Unreachable()
     with counters.buffer(interval=60) as buffer:
@@ -220,7 +231,7 @@ def test_views_delayed_past_midnight_count_on_their_own_day(one_round):
         buffer.add("views@1d", 2)
         now += 2
         buffer.add("views@1d", 4)
-        now += 86_400
+        now += DAY_S
         counters.error = None
     assert [count for _, count in counters.windows("views@1d", last=3)] == [3, 4, 0]
 
@@ -228,7 +239,7 @@ def test_views_delayed_past_midnight_count_on_their_own_day(one_round):
 @pytest.mark.parametrize("days", [-400, -40, 40])
 @pytest.mark.parametrize("suffix", ["", "@1mo:3"])
 def test_wrong_local_clock_loses_nothing(shared_node, connect, monkeypatch, days, suffix):
-    wrong_time = time.time() + days * 86_400
+    wrong_time = time.time() + days * DAY_S
     monkeypatch.setattr(time, "time", lambda: wrong_time)
     counters = connect(shared_node)
     with counters.buffer() as buffer:
@@ -264,14 +275,17 @@ def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch)
 
 
 def test_a_retry_keeps_its_time_when_the_cluster_clock_moves():
-    """With another time, the same key would be a different request."""
-    clock, times = Mock(offset=0.0, monotonic=time.monotonic), []
+    """A request with the same key but a different `at` would not be recognized as a retry."""
+    clock = Mock(offset=0.0, monotonic=time.monotonic)
+    times = []
 
     def write(amounts, *, at, key, deadline):
         times.append(at)
         clock.offset += 3600
         if key is None:
-            raise MayHaveCounted("the connection was cut", "key")
+            error = MayHaveCounted("the connection was cut")
+            error.key = "first-attempt"
+            raise error
 
     with Buffer(write, clock, interval=0.01, capacity=10, timeout=60) as buffer:
         buffer.add("visits@1h")
@@ -282,9 +296,14 @@ def test_a_retry_keeps_its_time_when_the_cluster_clock_moves():
 
 def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(monkeypatch):
     """Under gevent, a process can fork while the sender is waiting for the cluster time."""
-    write, clock = Mock(), Mock(offset=0.0, monotonic=time.monotonic)
-    monkeypatch.setattr("counter_client.buffer.os", os := Mock())
-    clock.sync = lambda *_, **__: os.configure_mock(getpid=lambda: "child")
+    write = Mock()
+    fake_os = Mock(getpid=lambda: "parent")
+    monkeypatch.setattr("counter_client.buffer.os", fake_os)
+
+    def fork_during_sync(*_, **__):
+        fake_os.getpid = lambda: "child"
+
+    clock = Mock(offset=0.0, monotonic=time.monotonic, sync=fork_during_sync)
     with Buffer(write, clock, interval=0.01, capacity=10, timeout=60) as buffer:
         buffer.add("visits@1h")
     write.assert_not_called()

@@ -10,8 +10,8 @@ import pytest
 from counter_client import CounterError, Counters
 from faulty_cluster import FaultyCluster
 
-PER_THREAD = 2500
-PAUSE_S = 0.005  # per increment, so that every workload lasts through several faults
+INCREMENTS_PER_THREAD = 2500
+PAUSE_S = 0.005  # pausing after each increment makes every workload last through several faults
 RUNS = int(os.environ.get("FAULT_RUNS", 1))
 
 
@@ -26,27 +26,27 @@ def retry(call, *arguments, key=None):
 
 
 def count_singly(counters, name):
-    for _ in range(PER_THREAD):
+    for _ in range(INCREMENTS_PER_THREAD):
         retry(counters.increment, name)
         time.sleep(PAUSE_S)
 
 
 def count_with_redelivery(counters, name):
-    for number in range(PER_THREAD // 5):
+    for number in range(INCREMENTS_PER_THREAD // 5):
         for _ in range(2):
             retry(counters.increment, name, 5, key=f"{name}-{number}")
         time.sleep(5 * PAUSE_S)
 
 
 def count_in_batches(counters, name):
-    for _ in range(PER_THREAD // 50):
+    for _ in range(INCREMENTS_PER_THREAD // 50):
         retry(counters.increment_many, {f"{name}/{number}": 1 for number in range(50)})
         time.sleep(50 * PAUSE_S)
 
 
 def count_buffered(counters, name):
     with counters.buffer(acks=2) as buffer:
-        for number in range(PER_THREAD):
+        for number in range(INCREMENTS_PER_THREAD):
             buffer.add(f"{name}/{number % 20}")
             time.sleep(PAUSE_S)
         assert buffer.flush(60)
@@ -75,4 +75,4 @@ def test_20_000_increments_count_exactly(seed):
             task.result()
         cluster.wait_until_in_sync()
         totals = {name: cluster.totals(name) for name in names}
-    assert totals == {name: [PER_THREAD] * 3 for name in names}
+    assert totals == {name: [INCREMENTS_PER_THREAD] * 3 for name in names}

@@ -11,11 +11,12 @@ import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
+from typing import NamedTuple
 from unittest.mock import Mock
 
 import pytest
 from counter_client import Counters, MayHaveCounted, Unreachable, __version__, main
-from scripted_node import COUNTED, CUT, HANG, ID, response
+from scripted_node import COUNTED, CUT, HANG, INCREMENT_ID, response
 
 from tests.helpers import wait_until
 
@@ -23,9 +24,15 @@ CLIENT = Path(__file__).parents[1]
 COMMAND = [sys.executable, "-m", "counter_client"]
 
 
+class Result(NamedTuple):
+    status: int
+    stdout: str
+    stderr: str
+
+
 @pytest.fixture
 def run(shared_node, monkeypatch, capsys):
-    """A function that runs the command and returns (exit status, stdout, stderr)."""
+    """A function that runs the command in this process and returns a `Result`."""
     monkeypatch.setenv("COUNTER_SERVERS", shared_node)
     monkeypatch.setenv("PYTHONPATH", str(CLIENT))
 
@@ -33,38 +40,56 @@ def run(shared_node, monkeypatch, capsys):
         capsys.readouterr()
         status = main([str(argument) for argument in arguments])
         output, errors = capsys.readouterr()
-        return status, output, errors
+        return Result(status, output, errors)
 
     yield run
     logging.getLogger("counter_client").setLevel(logging.NOTSET)
 
 
-def test_basic_commands(run):
-    assert run("incr", "shop/orders") == (0, "1\n", "")
-    assert run("incr", "shop/orders", -5, "--key", "k")[1] == "-4\n"
-    assert run("incr", "shop/orders", -5, "--key", "k")[1] == "-4\n"
-    assert run("incr", "shop/visits@1d:400", 7)[1] == "7\n"
-    assert run("get", "shop/orders", "--fresh")[1] == "-4\n"
-    assert run("get", "shop/orders", "--fresh=active")[1] == "-4\n"
-    assert run("get", "shop/orders", "shop/none")[1] == "shop/orders\t-4\nshop/none\t0\n"
-    assert run("top", "shop/", "-n", 1)[1] == "shop/visits@1d:400\t7\n"
-    assert run("ls", "shop/")[1] == "shop/orders\t-4\nshop/visits@1d:400\t7\n"
-    assert run("--json", "ls", "shop/o")[1] == '{"shop/orders": -4}\n'
-    assert run("reset", "shop/orders", "--to", 3)[1] == "3\n"
-    assert run("export", "shop/")[1] == "name,count\nshop/orders,3\n"
-    start, count = run("history", "shop/visits@1d:400", "--last", 2)[1].splitlines()[1].split("\t")
-    assert re.fullmatch(r"\d{4}-\d\d-\d\dT00:00:00Z", start) and count == "7"
+def test_incr_prints_the_new_value_and_counts_a_key_once(run):
+    assert run("incr", "incr/orders") == (0, "1\n", "")
+    assert run("incr", "incr/orders", -5, "--key", "k").stdout == "-4\n"
+    assert run("incr", "incr/orders", -5, "--key", "k").stdout == "-4\n"
+
+
+def test_get_prints_one_value_or_a_table(run):
+    run("incr", "get/orders", -4)
+    assert run("get", "get/orders", "--fresh").stdout == "-4\n"
+    assert run("get", "get/orders", "--fresh=active").stdout == "-4\n"
+    assert run("get", "get/orders", "get/none").stdout == "get/orders\t-4\nget/none\t0\n"
+
+
+def test_top_ls_and_export_list_the_counters_with_a_prefix(run):
+    run("incr", "shop/orders", -4)
+    run("incr", "shop/visits@1d:400", 7)
+    assert run("top", "shop/", "-n", 1).stdout == "shop/visits@1d:400\t7\n"
+    assert run("ls", "shop/").stdout == "shop/orders\t-4\nshop/visits@1d:400\t7\n"
+    assert run("--json", "ls", "shop/o").stdout == '{"shop/orders": -4}\n'
+    assert run("export", "shop/").stdout == "name,count\nshop/orders,-4\n"
+
+
+def test_reset_sets_the_value(run):
+    run("incr", "reset/orders", -4)
+    assert run("reset", "reset/orders", "--to", 3).stdout == "3\n"
+    assert run("export", "reset/").stdout == "name,count\nreset/orders,3\n"
+
+
+def test_history_lists_the_current_window_last(run):
+    assert run("incr", "history/visits@1d:400", 7).stdout == "7\n"
+    _yesterday, today = run("history", "history/visits@1d:400", "--last", 2).stdout.splitlines()
+    assert re.fullmatch(r"\d{4}-\d\d-\d\dT00:00:00Z\t7", today)
 
 
 def test_json_has_the_id(run):
-    details = json.loads(run("incr", "json", "--json", "--acks", 1)[1])
+    details = json.loads(run("incr", "json", "--json", "--acks", 1).stdout)
     assert details.pop("id")
     assert details["name"] == "json" and details["count"] == 1
 
 
-LOST = response(504, {"type": "/problems/peers-lost", "detail": "b is lost"})
+PEERS_LOST = response(504, {"type": "/problems/peers-lost", "detail": "b is lost"})
 
-# (exit status, the node's action, arguments, expected message)
+# Each case is (exit status, scripted action, arguments, expected message). A case without an
+# action runs against a real node.
 FAILURES = [
     (1, response(403, {"detail": "read-only"}), ["incr", "x"], "read-only"),
     (2, None, ["incr"], "Missing argument 'NAME'"),
@@ -76,11 +101,11 @@ FAILURES = [
     (2, None, ["history", "x/y"], "history needs a windowed counter, such as NAME@1d"),
     (
         4,
-        response(202, {"id": ID, "count": 5, "acks": 1}),
+        response(202, {"id": INCREMENT_ID, "count": 5, "acks": 1}),
         ["incr", "x", "--acks", "3"],
         "counted",
     ),
-    (1, LOST, ["get", "x", "--fresh"], "counter: b is lost"),
+    (1, PEERS_LOST, ["get", "x", "--fresh"], "counter: b is lost"),
     (69, response(503), ["incr", "x"], "no node accepted"),
     (69, None, ["get", "x", "--servers", "127.0.0.1:1"], "--servers or COUNTER_SERVERS"),
     (75, CUT, ["incr", "x y"], "to retry safely, run: counter incr 'x y'"),
@@ -88,28 +113,33 @@ FAILURES = [
 
 
 @pytest.mark.parametrize("status, action, arguments, message", FAILURES)
-def test_exit_statuses(run, script, monkeypatch, one_round, status, action, arguments, message):
+def test_exit_statuses(
+    run, scripted_node, monkeypatch, one_round, status, action, arguments, message
+):
     if action is not None:
-        monkeypatch.setenv("COUNTER_SERVERS", str(script(action)))
+        monkeypatch.setenv("COUNTER_SERVERS", str(scripted_node(action)))
     actual_status, output, errors = run(*arguments)
     assert (actual_status, output) == (status, "")
     assert message in errors
 
 
-@pytest.mark.parametrize("options", [[], ["--key", ""]])  # "" is an unset variable
-def test_suggested_retry_reuses_the_key(run, script, one_round, options):
-    node = script(CUT, COUNTED)
-    _, _, errors = run("incr", "x", "--servers", node, *options)
-    _, *arguments = shlex.split(errors.rpartition("run: ")[2])
+@pytest.mark.parametrize("options", [[], ["--key", ""]])  # "" comes from `--key "$UNSET"`
+def test_suggested_retry_reuses_the_key(run, scripted_node, one_round, options):
+    node = scripted_node(CUT, COUNTED)
+    errors = run("incr", "x", "--servers", node, *options).stderr
+    _message, suggestion = errors.split("to retry safely, run: ")
+    _program, *arguments = shlex.split(suggestion)
     assert run(*arguments) == (0, "7\n", "")
     assert node.keys == [node.keys[0]] * 2
 
 
-def test_status_reports_problems(run, script, monkeypatch):
+def test_status_of_a_healthy_node(run):
     status, output, _ = run("status")
     assert status == 0
     assert re.fullmatch(r"http://\S+\tready\t\S+\t0 of 0 peers in sync\tno data file\n", output)
 
+
+def test_status_reports_problems(run, scripted_node, monkeypatch):
     own = {
         "id": "a",
         "address": "",
@@ -122,7 +152,7 @@ def test_status_reports_problems(run, script, monkeypatch):
     metrics += b"Connection: close\r\n\r\n"
     metrics += b"counter_counters 90\ncounter_counters_limit 100\n"
     not_ready = response(503, {"detail": "waiting for 10.0.0.2:8080"})
-    node = script(view, view, not_ready, metrics)
+    node = scripted_node(view, view, not_ready, metrics)
     monkeypatch.setenv("COUNTER_SERVERS", str(node))
     status, output, _ = run("status", "-q")
     assert status == 3
@@ -135,23 +165,23 @@ def test_status_reports_problems(run, script, monkeypatch):
     )
 
 
-def test_status_reports_a_failed_capacity_check(run, script):
+def test_status_reports_a_failed_capacity_check(run, scripted_node):
     own = {"id": "a", "address": "", "version": "1", "data": None}
     view = response(200, {"self": own, "peers": []})
     ready = response(200, {"status": "ready"})
-    node = script(view, view, ready, response(503, {"detail": "busy"}))
+    node = scripted_node(view, view, ready, response(503, {"detail": "busy"}))
     status, output, _ = run("status", "--servers", node)
     assert status == 3
     assert f"! cannot check the capacity of {node}: busy\n" in output
 
 
-def test_status_waits_for_a_node(run, script, monkeypatch, one_round):
+def test_status_waits_for_a_node(run, scripted_node, monkeypatch, one_round):
     view = response(
         200, {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": []}
     )
-    node = script(response(503), view, view, response(200, {"status": "ready"}), view)
+    node = scripted_node(response(503), view, view, response(200, {"status": "ready"}), view)
     monkeypatch.setenv("COUNTER_SERVERS", str(node))
-    assert run("status", "--wait", 60)[0] == 0
+    assert run("status", "--wait", 60).status == 0
 
 
 @pytest.mark.parametrize("wait_s", range(1, 4))
@@ -160,7 +190,7 @@ def test_status_wait_times_out(run, monkeypatch, wait_s):
     clock = SimpleNamespace(monotonic=itertools.count().__next__, sleep=lambda _: None)
     monkeypatch.setattr("counter_client.cli.status.time", clock)
     monkeypatch.setattr("counter_client.cli.status.inspect_cluster", Mock(side_effect=Unreachable))
-    assert run("status", "--wait", wait_s)[0] == 69
+    assert run("status", "--wait", wait_s).status == 69
 
 
 def test_import_is_idempotent(run, tmp_path):
@@ -168,12 +198,12 @@ def test_import_is_idempotent(run, tmp_path):
     file = tmp_path / "counts.csv"
     file.write_text("\n".join(["name,count", *lines]))
     total = sum(range(1501))
-    assert run("import", file, "--dry-run")[1].endswith("0 before, 0 now\n")
+    assert run("import", file, "--dry-run").stdout.endswith("0 before, 0 now\n")
     status, output, errors = run("import", file)
     assert (status, errors) == (0, "")
     assert output.endswith(f"0 before, {total:,} now\n")
-    assert run("import", file)[1].endswith(f"{total:,} before, {total:,} now\n")
-    assert run("import", file, "--source", "b")[1].endswith(
+    assert run("import", file).stdout.endswith(f"{total:,} before, {total:,} now\n")
+    assert run("import", file, "--source", "b").stdout.endswith(
         f"{total:,} before, {2 * total:,} now\n"
     )
 
@@ -195,7 +225,7 @@ def test_interrupted_import_resumes(run, tmp_path, monkeypatch):
     status, _, errors = run("import", file)
     assert status == 75
     assert errors.endswith(f"run: counter import {file}\n")
-    assert run("import", file)[1].endswith("5 before, 10 now\n")
+    assert run("import", file).stdout.endswith("5 before, 10 now\n")
     assert len(batches) == 3
 
 
@@ -208,7 +238,7 @@ def test_import_reports_every_invalid_line(run, tmp_path):
     assert numbers == ["2", "3", "4", "5", "7", "8"]
     assert "line 7, d: expected NAME,COUNT\n" in errors
     assert "a/../b: a counter name" in errors
-    assert run("get", "ok")[1] == "0\n"
+    assert run("get", "ok").stdout == "0\n"
 
 
 def test_watch_runs_a_command_at_the_threshold(run):
@@ -228,15 +258,15 @@ def test_debug_logs_a_working_curl_command(run, monkeypatch):
 
 
 @pytest.fixture
-def waiting(script):
+def unhealthy_status(scripted_node):
     """Arguments for a `status --wait` that never sees a healthy cluster."""
     peer = {"id": "b", "address": "b", "state": "lost", "unconfirmed": None}
     view = {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": [peer]}
-    return ["status", "--wait", "0.3", "--servers", str(script(response(200, view)))]
+    return ["status", "--wait", "0.3", "--servers", str(scripted_node(response(200, view)))]
 
 
-def test_no_progress_without_a_terminal(run, waiting):
-    status, _, errors = run(*waiting)
+def test_no_progress_without_a_terminal(run, unhealthy_status):
+    status, _, errors = run(*unhealthy_status)
     assert (status, errors) == (3, "")
 
 
@@ -244,9 +274,9 @@ def test_version(run):
     assert run("--version") == (0, f"counter {__version__}\n", "")
 
 
-def test_progress_on_a_terminal(run, waiting, monkeypatch):
+def test_progress_on_a_terminal(run, unhealthy_status, monkeypatch):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    assert run(*waiting)[2].startswith("waiting: ")
+    assert run(*unhealthy_status).stderr.startswith("waiting: ")
 
 
 @pytest.mark.parametrize(
@@ -297,8 +327,8 @@ def test_text_is_utf8_in_an_ascii_locale(run):
     assert subprocess.check_output([*COMMAND, "export", "日本"], env=environment) == rows
 
 
-def test_interrupt_suggests_a_safe_retry_without_the_token(run, script):
-    node = script(HANG)
+def test_interrupt_suggests_a_safe_retry_without_the_token(run, scripted_node):
+    node = scripted_node(HANG)
     command = [*COMMAND, "incr", "x", "--servers", str(node).replace("//", "//:secret@")]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         wait_until(lambda: node.requests)

@@ -30,7 +30,9 @@ from scripted_node import (
     CUT,
     GENEROUS_TIMEOUTS,
     HANG,
-    ID,
+    INCREMENT_ID,
+    OTHER_REPLICA_INCREMENT_ID,
+    REPLICA,
     response,
 )
 
@@ -58,44 +60,49 @@ def test_new_key_is_a_uuid7():
         assert before_ms <= int(key.replace("-", "")[:12], 16) <= after_ms
 
 
-def exercise(counters, name):
-    """Exercise the whole API and return the results."""
-    results = [
-        counters.increment(name),
-        counters.increment(name, 5, key=f"{name}-a"),
-        counters.increment(name, 5, key=f"{name}-a"),
-        counters.increment_many({f"{name}/ü": 2, name: 1}, key=f"{name}-b"),
-        counters.increment(f"{name}@1d:2", 3),
-        counters.count(name),
-        counters.count(f"{name}@1d:2"),
-        counters.count(f"{name}-unknown"),
-        counters.windows(f"{name}@1d:2"),
-        counters.reset(f"{name}/ü", 4),
-        counters.top(name, 2),
-        list(counters.counts(name)),
-        counters.increment(f"{name}-keyless", key=""),
-        counters.increment(f"{name}-keyless", key=""),
-        counters.increment(name, key=f"{name}-a", amount=5).replayed,
-        counters.increment(f"{name}-large", 2**53 - 1),
-        counters.increment(f"{name}-large", 2**53 - 1),
-    ]
+def exercise_api(counters, name):
+    """Call the methods that read and write counters, and return the results by description."""
+    daily = f"{name}@1d:2"
+    results = {
+        "increment": counters.increment(name),
+        "keyed": counters.increment(name, 5, key=f"{name}-a"),
+        "retry": counters.increment(name, 5, key=f"{name}-a"),
+        "batch": counters.increment_many({f"{name}/ü": 2, name: 1}, key=f"{name}-b"),
+        "windowed increment": counters.increment(daily, 3),
+        "count": counters.count(name),
+        "windowed count": counters.count(daily),
+        "unknown count": counters.count(f"{name}-unknown"),
+        "windows": counters.windows(daily),
+        "reset": counters.reset(f"{name}/ü", 4),
+        "top": counters.top(name, 2),
+        "counts": list(counters.counts(name)),
+        "keyless": [counters.increment(f"{name}-keyless", key="") for _ in range(2)],
+        "replayed": counters.increment(name, key=f"{name}-a", amount=5).replayed,
+        "large": [counters.increment(f"{name}-large", 2**53 - 1) for _ in range(2)],
+    }
     watched = counters.watch(name)
-    results.append(next(watched))
+    results["watch at first"] = next(watched)
     counters.increment(name, -8)
-    results.append(next(watched))
+    results["watch after a change"] = next(watched)
     counters.close()
-    results.append(list(watched))
+    results["watch after close"] = list(watched)
     with pytest.raises(Refused):
         counters.increment(name, 6, key=f"{name}-a")
     return results
 
 
 def test_fake_behaves_like_a_real_node(shared_node, connect):
-    results = exercise(connect(shared_node), "fakes")
-    assert exercise(FakeCounters(), "fakes") == results
+    results = exercise_api(connect(shared_node), "fakes")
+    assert exercise_api(FakeCounters(), "fakes") == results
     today = datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0)
-    assert results[8][2] == (today, 3)
-    assert results[-8:] == [1, 2, True, 2**53 - 1, 2**54 - 2, 7, -1, []]
+    _, _, current_window = results["windows"]
+    assert current_window == (today, 3)
+    assert results["keyless"] == [1, 2]
+    assert results["replayed"] is True
+    assert results["large"] == [2**53 - 1, 2**54 - 2]
+    assert results["watch at first"] == 7
+    assert results["watch after a change"] == -1
+    assert results["watch after close"] == []
 
 
 def test_large_batch_is_split_and_can_be_replayed(shared_node, connect):
@@ -105,28 +112,29 @@ def test_large_batch_is_split_and_can_be_replayed(shared_node, connect):
     assert counters.increment_many(amounts, key="large") == amounts
 
 
-def test_partially_applied_batch_is_ambiguous(script, connect):
-    node = script(COUNTED, response(400))
+def test_partially_applied_batch_is_ambiguous(scripted_node, connect):
+    node = scripted_node(COUNTED, response(400))
     with pytest.raises(MayHaveCounted) as caught:
         connect(node).increment_many({str(number): 1 for number in range(1001)}, key="k")
     assert caught.value.key == "k"
     assert node.keys == ["k", "k.1"]
 
 
-def test_read_waits_for_the_latest_write_at_each_replica(script, connect):
-    other = ID.replace("3f0c", "4f0c")
-    late = ID.replace("0001", "0002")
-    responses = [response(200, {"id": id, "count": 1}) for id in (ID, other, late)]
-    node = script(*responses, response(200, {"count": 3}))
+def test_read_waits_for_the_latest_write_at_each_replica(scripted_node, connect):
+    later_id = f"{REPLICA}-8000-000000000002"
+    ids = [INCREMENT_ID, OTHER_REPLICA_INCREMENT_ID, later_id]
+    responses = [response(200, {"id": each, "count": 1}) for each in ids]
+    node = scripted_node(*responses, response(200, {"count": 3}))
     counters = connect(node)
     for _ in range(3):
         counters.increment("x")
     assert counters.count("x", after="from-another-process") == 3
-    assert f"after={late}%2C{other}%2Cfrom-another-process&" in node.requests[-1][0]
+    awaited = f"{later_id}%2C{OTHER_REPLICA_INCREMENT_ID}%2Cfrom-another-process"
+    assert f"after={awaited}&" in node.requests[-1].line
 
 
-def test_lost_write_fails_only_one_read(script, connect, one_round):
-    counters = connect(script(COUNTED, response(504), COUNTED))
+def test_lost_write_fails_only_one_read(scripted_node, connect, one_round):
+    counters = connect(scripted_node(COUNTED, response(504), COUNTED))
     counters.increment("x")
     with pytest.raises(Unreachable):
         counters.count("x")
@@ -138,18 +146,20 @@ def test_lost_write_fails_only_one_read(script, connect, one_round):
     [(CUT, False), (response(503), False), (response(504), True)],
     ids=["connection reset", "unavailable", "slow peer"],
 )
-def test_unrelated_failure_keeps_read_your_writes(script, connect, one_round, failure, fresh):
-    node = script(COUNTED, failure, COUNTED)
+def test_unrelated_failure_keeps_read_your_writes(
+    scripted_node, connect, one_round, failure, fresh
+):
+    node = scripted_node(COUNTED, failure, COUNTED)
     counters = connect(node)
     counters.increment("x")
     with pytest.raises(Unreachable):
         counters.count("x", fresh=fresh)
     counters.count("x")
-    assert f"?after={ID}&" in node.requests[-1][0]
+    assert f"?after={INCREMENT_ID}&" in node.requests[-1].line
 
 
-def test_batches_and_resets_always_carry_a_key(script, connect):
-    node = script(COUNTED)
+def test_batches_and_resets_always_carry_a_key(scripted_node, connect):
+    node = scripted_node(COUNTED)
     connect(node).increment_many({"x": 1}, key="")
     connect(node).reset("x", key="")
     assert all(node.keys)
@@ -187,12 +197,12 @@ def test_threads_share_a_client(shared_node, connect):
     assert counters.count("threads") == 400
 
 
-def test_watch_fails_over(script, connect, monkeypatch):
+def test_watch_fails_over(scripted_node, connect, monkeypatch):
     head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n"
-    first = script(head + b'data: {"count": 1}\n\n:\n\ndata: {"co', response(503))
-    second = script(head + b'data: {"count": 1}\n\ndata: {"count": 2}\n\n', HANG)
+    first = scripted_node(head + b'data: {"count": 1}\n\n:\n\ndata: {"co', response(503))
+    second = scripted_node(head + b'data: {"count": 1}\n\ndata: {"count": 2}\n\n', HANG)
     counters = connect(first, second)
-    pauses = []  # without them, the client would hammer a node that is shutting down
+    pauses = []  # without a pause, the client would hammer a node that is shutting down
     monkeypatch.setattr(counters._streams.get().closed, "wait", pauses.append)
     watched = counters.watch("x")
     assert [next(watched), next(watched)] == [1, 2]
@@ -211,14 +221,14 @@ def test_missing_certificate_is_reported_by_the_constructor():
         Counters("https://localhost", ca_file="/none")
 
 
-def test_settings_come_from_the_environment(monkeypatch, script, tmp_path):
-    node = script(COUNTED)
+def test_settings_come_from_the_environment(monkeypatch, scripted_node, tmp_path):
+    node = scripted_node(COUNTED)
     (tmp_path / "token").write_text("secret\n")
     monkeypatch.setenv("COUNTER_SERVERS", f"{node}")
     monkeypatch.setenv("COUNTER_TOKEN_FILE", str(tmp_path / "token"))
     with Counters(discover=False) as counters:
         counters.increment()
-    assert node.requests[0][1]["Authorization"] == "Bearer secret"
+    assert node.requests[0].headers["Authorization"] == "Bearer secret"
 
 
 def test_mutual_tls_with_a_token(tmp_path, one_round):
@@ -248,12 +258,10 @@ def test_mutual_tls_with_a_token(tmp_path, one_round):
 def test_count_is_an_int_with_details(shared_node, connect):
     count = connect(shared_node).increment("details")
     assert isinstance(count, Count) and count + 1 == 2
-    assert (count.acks, count.durable, count.replayed, count.node) == (
-        1,
-        False,
-        False,
-        shared_node,
-    )
+    assert count.acks == 1
+    assert count.durable is False
+    assert count.replayed is False
+    assert count.node == shared_node
     assert pickle.loads(pickle.dumps(count)).id == count.id
 
 
@@ -318,10 +326,9 @@ def test_escaped_names_are_valid_and_distinct():
     assert escape_name("views//über uns/") == "views//über uns/"
 
 
-def test_failed_read_keeps_tracking_concurrent_writes(script, connect, one_round):
-    later = ID.replace("3f0c", "4f0c")
-    node = script(COUNTED, HANG, response(200, {"id": later}))
-    lagging = script(response(504))
+def test_failed_read_keeps_tracking_concurrent_writes(scripted_node, connect, one_round):
+    node = scripted_node(COUNTED, HANG, response(200, {"id": OTHER_REPLICA_INCREMENT_ID}))
+    lagging = scripted_node(response(504))
     counters = connect(node, lagging)
     counters.increment()
     with ThreadPoolExecutor() as pool:
@@ -331,7 +338,7 @@ def test_failed_read_keeps_tracking_concurrent_writes(script, connect, one_round
         node.disconnect()
         assert isinstance(read.exception(), Unreachable)
     counters.count()
-    assert f"?after={later}&" in node.requests[-1][0]
+    assert f"?after={OTHER_REPLICA_INCREMENT_ID}&" in node.requests[-1].line
 
 
 def test_close_interrupts_a_watch_in_another_thread(shared_node, connect):
@@ -346,10 +353,12 @@ def test_close_interrupts_a_watch_in_another_thread(shared_node, connect):
 
 
 @pytest.mark.parametrize("credentials", [":s3/cret", "user:s3%2Fcret", "s3/cret"])
-def test_token_in_a_url_is_sent_but_never_shown(script, connect, one_round, caplog, credentials):
+def test_token_in_a_url_is_sent_but_never_shown(
+    scripted_node, connect, one_round, caplog, credentials
+):
     caplog.set_level("DEBUG")
-    node = script(CUT)
+    node = scripted_node(CUT)
     with pytest.raises(MayHaveCounted) as caught:
         connect(str(node).replace("//", f"//{credentials}@")).increment()
-    assert node.requests[0][1]["Authorization"] == "Bearer s3/cret"
+    assert node.requests[0].headers["Authorization"] == "Bearer s3/cret"
     assert "cret" not in f"{caught.value!r} {caught.value.tries} {caplog.text}"

@@ -26,7 +26,9 @@ from scripted_node import (
     CUT,
     DEAD_NODE,
     HANG,
-    ID,
+    INCREMENT_ID,
+    OTHER_REPLICA_INCREMENT_ID,
+    REPLICA,
     TRICKLE,
     response,
 )
@@ -36,13 +38,19 @@ from tests.helpers import wait_until
 README = Path(__file__).parents[1] / "README.md"
 
 
-def html(status):
+# Actions for `start_failing`, in addition to those of a scripted node.
+NOT_LISTENING = "not listening"
+TRUNCATED = COUNTED[:60]
+NOT_HTTP = b"\x00\x01\r\n\r\n"
+
+
+def html_page(status):
     return response(status, content_type="text/html")
 
 
 # The README's failure table: {row: (actions, error, whether the next node is tried)}.
 FAILURES = {
-    "`202`": ([response(202, {"id": ID, "count": 7, "acks": 1})], NotSafeYet, True),
+    "`202`": ([response(202, {"id": INCREMENT_ID, "count": 7, "acks": 1})], NotSafeYet, True),
     "`4xx`, `507`": (
         [response(status) for status in (400, 401, 403, 404, 409, 413, 421, 422, 429, 507)],
         Refused,
@@ -69,11 +77,15 @@ FAILURES = {
         MayHaveCounted,
         True,
     ),
-    "a proxy's error page": ([html(502), html(503), html(200)], MayHaveCounted, True),
-    "no connection": ([None], Unreachable, True),
+    "a proxy's error page": (
+        [html_page(status) for status in (502, 503, 200)],
+        MayHaveCounted,
+        True,
+    ),
+    "no connection": ([NOT_LISTENING], Unreachable, True),
     "no complete response within `timeout`": ([HANG, TRICKLE], MayHaveCounted, True),
     "connection reset": (
-        [CUT, COUNTED[:60], b"\x00\x01\r\n\r\n"],
+        [CUT, TRUNCATED, NOT_HTTP],
         MayHaveCounted,
         True,
     ),
@@ -86,20 +98,21 @@ CASES = [
 
 
 @pytest.fixture
-def start_failing(script):
+def start_failing(scripted_node):
     """A factory for nodes that always fail in the same way."""
 
     def start_failing(action):
-        if action is None:
+        if action == NOT_LISTENING:
             return DEAD_NODE
-        if isinstance(action, bytes) and not action.endswith(b"}"):
-            return script(action.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
-        return script(action)
+        if action in (TRUNCATED, NOT_HTTP):  # the node must close the connection afterwards
+            return scripted_node(action.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
+        return scripted_node(action)
 
     return start_failing
 
 
 def choose_timeout(action):
+    """Return a short timeout if the action is meant to exceed it, and a generous one otherwise."""
     return 1.0 if action in (HANG, TRICKLE) else 20.0
 
 
@@ -117,10 +130,10 @@ def test_error_says_whether_the_write_was_counted(
 
 @pytest.mark.parametrize("action, error, is_retried", CASES)
 def test_failover_resends_the_same_request_and_key(
-    start_failing, script, connect, action, error, is_retried
+    start_failing, scripted_node, connect, action, error, is_retried
 ):
     failing = start_failing(action)
-    working = script(COUNTED)
+    working = scripted_node(COUNTED)
     counters = connect(failing, working, timeout=choose_timeout(action))
     if not is_retried:
         with pytest.raises(error):
@@ -128,11 +141,11 @@ def test_failover_resends_the_same_request_and_key(
         assert working.requests == []
         return
     assert counters.increment("x") == 7
-    if action is not None:
-        line, headers, body = working.requests[0]
-        first_line, first_headers, first_body = failing.requests[0]
-        assert (line, body) == (first_line, first_body)
-        assert headers["Idempotency-Key"] == first_headers["Idempotency-Key"]
+    if action != NOT_LISTENING:
+        original = failing.requests[0]
+        retry = working.requests[0]
+        assert (retry.line, retry.body) == (original.line, original.body)
+        assert retry.headers["Idempotency-Key"] == original.headers["Idempotency-Key"]
 
 
 def test_readme_documents_every_failure():
@@ -143,9 +156,9 @@ def test_readme_documents_every_failure():
     }
 
 
-def test_failed_node_is_tried_last(script, connect):
-    failing = script(response(500), COUNTED)
-    working = script(COUNTED)
+def test_failed_node_is_tried_last(scripted_node, connect):
+    failing = scripted_node(response(500), COUNTED)
+    working = scripted_node(COUNTED)
     counters = connect(failing, working)
     for _ in range(3):
         counters.increment("x")
@@ -153,42 +166,40 @@ def test_failed_node_is_tried_last(script, connect):
     assert len(working.requests) == 3
 
 
-def test_retry_after_is_obeyed_within_the_deadline(script, connect):
-    node = script(response(503, Retry_After=1), COUNTED)
+def test_retry_after_is_obeyed_within_the_deadline(scripted_node, connect):
+    node = scripted_node(response(503, Retry_After=1), COUNTED)
     started_at = time.monotonic()
     assert connect(node).increment("x") == 7
     assert time.monotonic() - started_at >= 1
     assert len(node.requests) == 2
 
 
-def test_keyless_write_is_not_retried_once_counted(script, connect):
-    node = script(response(202, {"id": ID, "count": 7, "acks": 1}), COUNTED)
+def test_keyless_write_is_not_retried_once_counted(scripted_node, connect):
+    node = scripted_node(response(202, {"id": INCREMENT_ID, "count": 7, "acks": 1}), COUNTED)
     with pytest.raises(NotSafeYet):
         connect(node).increment("x", key="", acks=2)
 
 
-def test_rejection_after_a_lost_response_is_ambiguous(script, connect):
+def test_rejection_after_a_lost_response_is_ambiguous(scripted_node, connect):
     """The second node cannot know whether the first one applied the request."""
-    lost = script(CUT)
-    counters = connect(lost, script(response(507)))
+    lost = scripted_node(CUT)
+    counters = connect(lost, scripted_node(response(507)))
     with pytest.raises(MayHaveCounted):
         counters.increment("x")
 
 
-def test_error_details_survive_pickling(script, connect):
+def test_error_details_survive_pickling(scripted_node, connect):
     problem = {"type": "/problems/key-reused", "detail": "another counter"}
-    counters = connect(script(response(422, problem)))
+    counters = connect(scripted_node(response(422, problem)))
     with pytest.raises(Refused, match="another counter") as caught:
         counters.increment("x")
     error = pickle.loads(pickle.dumps(caught.value))  # as task queues do
-    assert (error.status, error.type, error.detail) == (
-        422,
-        "/problems/key-reused",
-        "another counter",
-    )
+    assert error.status == 422
+    assert error.type == "/problems/key-reused"
+    assert error.detail == "another counter"
 
 
-def test_chunked_response(script, connect):
+def test_chunked_response_is_decoded(scripted_node, connect):
     """A proxy may re-frame responses."""
     body = COUNTED.partition(b"\r\n\r\n")[2]
     head = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked"
@@ -197,7 +208,7 @@ def test_chunked_response(script, connect):
         len(body) - 5,
         body[5:],
     )
-    counters = connect(script(head + b"\r\n\r\n" + chunks))
+    counters = connect(scripted_node(head + b"\r\n\r\n" + chunks))
     assert [counters.increment("x"), counters.increment("x")] == [7, 7]
 
 
@@ -231,20 +242,20 @@ def test_link_local_address_keeps_its_scope_id(connect, monkeypatch, one_round):
     assert scope_id == 1
 
 
-def test_deadline_covers_discovery(script, connect):
-    node = script(HANG, COUNTED)
+def test_deadline_covers_discovery(scripted_node, connect):
+    node = scripted_node(HANG, COUNTED)
     assert connect(node, discover=True, timeout=1e6, deadline=3).increment() == 7
 
 
-def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(script):
+def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(scripted_node):
     options = ConnectionOptions(token="", ca_file=None, cert=None, connect_timeout=20)
-    node = Node(str(script(HANG)), options)
+    node = Node(str(scripted_node(HANG)), options)
     node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
     assert not node.failed_recently
 
 
-def test_closed_connection_is_replaced_silently(script, connect, caplog):
-    node = script(COUNTED)
+def test_closed_connection_is_replaced_silently(scripted_node, connect, caplog):
+    node = scripted_node(COUNTED)
     counters = connect(node)
     counters.increment()
     node.disconnect()
@@ -252,9 +263,9 @@ def test_closed_connection_is_replaced_silently(script, connect, caplog):
     assert caplog.records == []
 
 
-def test_timeout_discards_all_idle_connections(script, connect):
+def test_timeout_discards_all_idle_connections(scripted_node, connect):
     release = threading.Event()
-    node = script(release, COUNTED, HANG, COUNTED)
+    node = scripted_node(release, COUNTED, HANG, COUNTED)
     counters = connect(node)
     with ThreadPoolExecutor() as pool:  # overlapping requests open two connections
         pool.submit(counters.count)
@@ -272,15 +283,17 @@ def test_timeout_discards_all_idle_connections(script, connect):
     [
         (COUNTED, True),
         (response(409, {"type": "/problems/out-of-bounds"}), True),
-        (response(200, {"id": ID.replace("3f0c", "4f0c")}), False),
-        (response(202, {"id": ID}), False),
+        (response(200, {"id": OTHER_REPLICA_INCREMENT_ID}), False),
+        (response(202, {"id": INCREMENT_ID}), False),
         (response(409, {"type": "/problems/session-stale"}), False),
         (CUT, False),
     ],
     ids=["at home", "rejected", "elsewhere", "not safe", "stale", "no response"],
 )
-def test_session_continues_only_without_doubt(script, connect, one_round, action, continues):
-    node = script(COUNTED, action, COUNTED)
+def test_session_continues_only_if_counted_at_home_or_rejected(
+    scripted_node, connect, one_round, action, continues
+):
+    node = scripted_node(COUNTED, action, COUNTED)
     counters = connect(node)
     counters.increment()
     try:
@@ -289,7 +302,7 @@ def test_session_continues_only_without_doubt(script, connect, one_round, action
         assert (error.key != node.keys[1]) == continues  # callers never get a stale key
     counters.increment()
     session, home, number, _ = node.keys[1].split("/")
-    assert (home, number) == (ID[:18], "1")
+    assert (home, number) == (REPLICA, "1")
     assert node.keys[2].startswith(f"{session}/{home}/2/") == continues
 
 
@@ -319,33 +332,33 @@ def test_clients_with_different_seeds_agree_on_a_counters_node(shared_cluster, c
     assert set(choices[0]) == set(shared_cluster)
 
 
-def advertise(url, node_id):
+def peers_response(url, node_id):
     """Return a `GET /peers` response that lists one live peer."""
     peer = {"id": node_id, "address": url.removeprefix("http://"), "state": "active"}
     return response(200, {"self": {"id": "seed", "address": ""}, "peers": [peer]})
 
 
-def test_failover_to_a_discovered_node(shared_node, script, connect):
+def test_failover_to_a_discovered_node(shared_node, scripted_node, connect):
     node_id = connect(shared_node).peers().nodes[shared_node]["self"]["id"]
-    seed = script(advertise(shared_node, node_id), CUT)
+    seed = scripted_node(peers_response(shared_node, node_id), CUT)
     assert connect(seed, discover=True).increment("discovered").node == shared_node
 
 
 def test_advertised_address_that_leads_to_another_cluster_is_ignored(
-    shared_node, script, connect, one_round
+    shared_node, scripted_node, connect, one_round
 ):
-    seed = script(advertise(shared_node, "another-node"), response(503))
+    seed = scripted_node(peers_response(shared_node, "another-node"), response(503))
     with pytest.raises(Unreachable):
         connect(seed, discover=True).increment("stranger")
     assert connect(shared_node).count("stranger") == 0
 
 
 def test_a_hung_member_does_not_keep_others_from_being_discovered(
-    shared_node, script, connect, monkeypatch
+    shared_node, scripted_node, connect, monkeypatch
 ):
     monkeypatch.setattr("counter_client.router.jitter.shuffle", lambda nodes: None)
     healthy = connect(shared_node).peers().nodes[shared_node]["self"]
-    hung = {"id": "hung", "address": str(script(HANG)).removeprefix("http://")}
+    hung = {"id": "hung", "address": str(scripted_node(HANG)).removeprefix("http://")}
     members = {"self": {"id": "seed", "address": ""}, "peers": [hung, healthy]}
-    seed = script(response(200, members), CUT)
+    seed = scripted_node(response(200, members), CUT)
     assert connect(seed, discover=True, timeout=8, deadline=12).increment("h").node == shared_node

@@ -56,12 +56,12 @@ def test_async_interface(shared_node, strategy):
 
 
 def test_sliding_window_weights_and_clears_the_previous_window():
-    now = 6000
+    now = 6000  # the first second of a minute
     storage = CounterStorage("counter://")
     storage.counters = FakeCounters(lambda: now)
     limiter, limit = STRATEGIES["sliding-window-counter"](storage), parse("8/minute")
     assert limiter.hit(limit, cost=8)
-    now += 75
+    now += 75  # the sliding window now covers 3/4 of the previous minute, or 6 of its 8 hits
     assert [limiter.hit(limit) for _ in range(3)] == [True, True, False]
     limiter.clear(limit)
     assert limiter.hit(limit, cost=8)
@@ -104,8 +104,8 @@ def test_refused_connection_is_not_retried():
     assert len(caught.value.tries) == 1
 
 
-def test_timeout_opens_the_circuit_breaker(script):
-    storage = CounterStorage(to_uri(script(HANG)), discover=False, deadline=0.5)
+def test_timeout_opens_the_circuit_breaker(scripted_node):
+    storage = CounterStorage(to_uri(scripted_node(HANG)), discover=False, deadline=0.5)
     with pytest.raises(MayHaveCounted):
         storage.incr(FIVE_A_YEAR.key_for(), 1)
     with pytest.raises(Unreachable, match="not sent"):
