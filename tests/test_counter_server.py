@@ -91,7 +91,7 @@ def test_second_signal_aborts_the_drain(start_process):
 
 def test_start_up_failure_is_reported_in_one_line(node, tmp_path):
     data = str(tmp_path / "data")
-    port = str(node.node.server.port)
+    port = str(node.internals.server.port)
     with lock_data_file(data):
         for option, value, status, reason in (
             ("--data", data, 1, "is in use by another process"),

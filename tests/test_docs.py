@@ -78,7 +78,7 @@ def send_like_curl(nodes, command):
 
 def agree(nodes):
     """Return whether the nodes have converged."""
-    first, *others = [node.node.store.vector() for node in nodes]
+    first, *others = [node.internals.store.vector() for node in nodes]
     return all(vector == first for vector in others)
 
 

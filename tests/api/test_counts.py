@@ -53,7 +53,7 @@ def clock(monkeypatch):
 
 
 def test_series_returns_current_and_recent_windows(clock, node):
-    node.node.store.increment("visits@1d:2", 5, clock.now - 86_400)
+    node.internals.store.increment("visits@1d:2", 5, clock.now - 86_400)
     node.post("/increment/visits@1d:2?amount=3")
     reply = node.get("/count/visits@1d:2?last=3").json()
     assert reply["count"] == 3
@@ -172,7 +172,7 @@ def test_disconnected_watcher_frees_its_slot(start_node):
 
 def test_fresh_read_names_the_peers_that_did_not_respond(cluster, monkeypatch):
     node, peer, _ = cluster
-    monkeypatch.setattr(node.node.replicator, "_pull", lambda peer, state: None)
+    monkeypatch.setattr(node.internals.replicator, "_pull", lambda peer, state: None)
     problem = node.get("/count?fresh=true&timeout=0").json()
     assert problem["type"] == "/problems/peers-late"
     assert peer.address in problem["detail"]
@@ -183,17 +183,17 @@ def test_fresh_read_at_a_new_node_without_seeds_waits_to_be_discovered(start_nod
     node = start_node()
     with ThreadPoolExecutor() as pool:
         read = pool.submit(node.get, "/count?fresh=true")
-        wait_until(lambda: len(node.node.waiters) or read.done())
+        wait_until(lambda: len(node.internals.waiters) or read.done())
         assert not read.done()
-        node.node.waiters.close()
+        node.internals.waiters.close()
 
 
 def test_a_listing_is_marked_as_joining_if_the_node_catches_up_during_it(node, monkeypatch):
     def list_and_catch_up(*_):
-        node.node.readiness.phase = Phase.READY
+        node.internals.readiness.phase = Phase.READY
         return {}, None
 
-    monkeypatch.setattr(node.node.readiness, "update", lambda progress: None)
-    monkeypatch.setattr(node.node.store, "list_by_name", list_and_catch_up)
-    node.node.readiness.phase = Phase.JOINING
+    monkeypatch.setattr(node.internals.readiness, "update", lambda progress: None)
+    monkeypatch.setattr(node.internals.store, "list_by_name", list_and_catch_up)
+    node.internals.readiness.phase = Phase.JOINING
     assert node.get("/counts").json()["joining"]

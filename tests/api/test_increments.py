@@ -17,7 +17,7 @@ MAX_AMOUNT = 2**53 - 1
 
 def test_counts_do_not_overflow(node):
     for _ in range(2**12):
-        node.node.store.increment("visits", MAX_AMOUNT, NOW)
+        node.internals.store.increment("visits", MAX_AMOUNT, NOW)
     assert node.count("visits") == 2**12 * MAX_AMOUNT
 
 
@@ -214,7 +214,7 @@ def test_window_and_tombstone_limits_have_their_own_errors(start_node):
 
 
 def test_a_write_that_a_restored_node_discards_is_reported_as_failed(node, monkeypatch):
-    monkeypatch.setattr(node.node.replicator, "wait_for_acks", Mock(side_effect=Discarded))
+    monkeypatch.setattr(node.internals.replicator, "wait_for_acks", Mock(side_effect=Discarded))
     response = node.post("/increment?acks=2")
     assert (response.status_code, response.json()["type"]) == (503, "/problems/node-restored")
 

@@ -10,7 +10,7 @@ NO_MESSAGE = b'{"sender": "aaaaaaaa-0000-8000", "receiver": "", "number": 1, "me
 
 def sign(node, body):
     digest = digest_body(body)
-    return {DIGEST_HEADER: digest, SIGNATURE_HEADER: node.node.signer.sign(digest, PATH)}
+    return {DIGEST_HEADER: digest, SIGNATURE_HEADER: node.internals.signer.sign(digest, PATH)}
 
 
 def test_a_signature_cannot_be_reused_for_another_body(node):

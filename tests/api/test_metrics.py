@@ -48,7 +48,7 @@ def test_increments_total_excludes_the_previous_process(node, start_node, monkey
     successor = start_node(peers=(node.address,))
     wait_until(lambda: successor.get("/readyz").ok)
     successor.post("/increment")
-    assert successor.node.store.vector()[successor.node.store.replica] == 6
+    assert successor.internals.store.vector()[successor.internals.store.replica] == 6
     assert read_metrics(successor.get("/metrics").text)["counter_increments_total",] == 1
 
 

@@ -27,9 +27,9 @@ def test_node_describes_itself(start_node, tmp_path):
 def test_node_lists_its_peers(cluster):
     node, *others = cluster
     node.post("/increment?acks=3")
-    wait_until(lambda: all(peer.version for peer in node.node.membership.active()))
+    wait_until(lambda: all(peer.version for peer in node.internals.membership.active()))
     peers = node.get("/peers").json()["peers"]
-    ids = {other.address: other.node.membership.own.id for other in others}
+    ids = {other.address: other.internals.membership.own.id for other in others}
     assert {peer["address"]: peer["id"] for peer in peers} == ids
     for peer in peers:
         assert peer["state"] == "active"
@@ -83,7 +83,7 @@ def test_node_keeps_counting_when_its_data_file_fails(start_node, tmp_path):
     assert node.get("/readyz").json()["data"] == "failing"
     assert node.get("/peers").json()["self"]["data"]["lag_increments"] == 1
     assert "counter_data_ok 0" in node.get("/metrics").text.splitlines()
-    assert not node.node.stop()
+    assert not node.internals.stop()
 
 
 def test_dashboard_has_a_strict_content_security_policy(node):
@@ -112,7 +112,7 @@ def test_root_is_a_short_index_outside_a_browser(node):
 def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
     monkeypatch.setenv("http_proxy", f"http://{CLOSED_PORT}")
     node = start_node(peers=(CLOSED_PORT,))
-    port = f"--port={node.node.server.port}"
+    port = f"--port={node.internals.server.port}"
     run_check([port])
     assert capsys.readouterr().out == '{"status": "alive"}\n'
     with pytest.raises(OSError, match=f"waiting for {CLOSED_PORT}"):
@@ -123,7 +123,7 @@ def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
 
 def test_check_waits_until_a_node_is_ready(start_node, capsys):
     node = start_node(peers=(CLOSED_PORT,), join_timeout=0.5)
-    run_check([f"--port={node.node.server.port}", "--wait=60"])
+    run_check([f"--port={node.internals.server.port}", "--wait=60"])
     assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'
 
 
@@ -132,9 +132,9 @@ def test_listing_peers_waits_briefly_for_the_first_sync(node, start_node, monkey
     with ThreadPoolExecutor() as pool:
         with mock.patch("replication.Replicator.sync"):
             joiner = start_node(peers=(node.address,), join_timeout=999)
-        wait_until(joiner.node.membership.known)
+        wait_until(joiner.internals.membership.known)
         listing = pool.submit(joiner.get, "/peers")
-        wait_until(lambda: len(joiner.node.waiters) or listing.done())
+        wait_until(lambda: len(joiner.internals.waiters) or listing.done())
         assert not listing.done()
-        joiner.node.replicator.sync(node.node.membership.own.id)
+        joiner.internals.replicator.sync(node.internals.membership.own.id)
         assert len(listing.result().json()["peers"]) == 1

@@ -83,14 +83,14 @@ def test_stream_ends_when_its_token_is_revoked(node, token_file):
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
         token_file.write_text("write writer")
-        node.node.credentials.reload()
+        node.internals.credentials.reload()
         assert not any(lines)
     assert node.get("/count", headers=show("reader")).status_code == 401
 
 
 def test_invalid_file_keeps_the_old_tokens(node, token_file):
     token_file.write_text("write")
-    node.node.credentials.reload()
+    node.internals.credentials.reload()
     assert node.get("/count", headers=show("reader")).status_code == 200
 
 

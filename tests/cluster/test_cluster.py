@@ -84,7 +84,7 @@ def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
     for secrets in ("12", "21", "2"):
         for node, name in zip(nodes, ("a", "b"), strict=True):
             write_secrets(name, *secrets)
-            node.node.credentials.reload()
+            node.internals.credentials.reload()
             assert nodes[0].post("/increment?acks=2").json()["acks"] == 2
             assert nodes[1].post("/increment?acks=2").json()["acks"] == 2
     assert count_rejections(nodes[0]) == 0
@@ -119,7 +119,7 @@ def test_a_node_that_listens_on_all_interfaces_learns_its_address(start_node, mo
     _, _, port = node.address.rpartition(":")
     resolved.append(f"127.0.1.1:{port}")
     wait_until(lambda: node.get("/readyz").ok)
-    assert node.node.membership.own.address == ""
+    assert node.internals.membership.own.address == ""
     resolved[:] = [f"127.0.0.1:{port}"]
     peer = start_node(host="0.0.0.0", peers=("box1:8080",))
     wait_until(lambda: peer.list_active_peers() == {f"127.0.0.1:{port}"})

@@ -137,6 +137,6 @@ def test_a_connection_is_reused_and_closed_when_idle(transport, node, monkeypatc
     monkeypatch.setattr("counter.protocol.transport.IDLE_TIMEOUT_S", 0)
     for _ in range(3):
         transport.send(node.address, HELLO, ONCE)
-    assert len(node.node.server.connections) == 1
+    assert len(node.internals.server.connections) == 1
     transport.sweep()
-    wait_until(lambda: len(node.node.server.connections) == 0)
+    wait_until(lambda: len(node.internals.server.connections) == 0)

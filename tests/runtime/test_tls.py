@@ -109,7 +109,7 @@ def test_new_certificates_are_used_without_a_restart(start_node, options, folder
         return name
 
     shutil.copy(folder / "new.crt", options["tls_cert"])
-    node.node.credentials.reload()
+    node.internals.credentials.reload()
     assert read_certificate() == ("commonName", "node")
     shutil.copy(folder / "new.key", options["tls_key"])
     wait_until(lambda: read_certificate() == ("commonName", "new"))
@@ -127,7 +127,7 @@ def test_fixing_the_permissions_of_a_renewed_key_triggers_a_reload(options):
 def test_check_does_not_verify_the_certificate(start_node, options, capsys):
     """An expired certificate must not make an orchestrator restart the node."""
     node = start_node(tls_client_auth="required", **options)
-    arguments = [f"--port={node.node.server.port}", "--wait=60"]
+    arguments = [f"--port={node.internals.server.port}", "--wait=60"]
     for name in ("tls_cert", "tls_key"):
         arguments += [f"--{name.replace('_', '-')}", options[name]]
     run_check(arguments)
