@@ -7,7 +7,8 @@ import pytest
 
 from tests.helpers import DEADLINE_S, Process, run_node, wait_until
 
-if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:  # under nohup; nodes would inherit this
+# nohup ignores SIGHUP. Subprocesses would inherit that and miss the signal when a test sends it.
+if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 
@@ -23,7 +24,7 @@ def start_node():
 
 @pytest.fixture
 def node(start_node):
-    """A client for a new standalone node."""
+    """An HTTP client for a new standalone node."""
     return start_node()
 
 

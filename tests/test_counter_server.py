@@ -34,7 +34,7 @@ def test_cluster_survives_a_crash_and_a_shutdown(node, start_process):
     assert node.get("/count/visits?fresh=true").json()["count"] == 3
 
     third.client.post("/increment/visits")
-    third.send(signal.SIGHUP)  # stops a node that has nothing to reload
+    third.send_signal(signal.SIGHUP)  # stops a node that has nothing to reload
     assert third.wait() == 0
     messages = [json.loads(line)["message"] for line in third.log.splitlines()]
     assert "stopping: signal=SIGHUP" in messages
@@ -63,13 +63,13 @@ def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monke
 
     for token in ("old", "new"):
         tokens.write_text(f"read {token}")
-        node.send(signal.SIGHUP)
+        node.send_signal(signal.SIGHUP)
         node.client.headers["Authorization"] = f"Bearer {token}"
         wait_until(lambda: node.client.get("/count").ok)
     node.client.headers["Authorization"] = "Bearer old"
     assert node.client.get("/count").status_code == 401
     for _ in range(2):  # as timeout(1) does
-        node.send(signal.SIGTERM)
+        node.send_signal(signal.SIGTERM)
     assert node.wait() == 0
 
 
@@ -78,14 +78,14 @@ def test_second_signal_aborts_the_drain(start_process):
     patience = ["--drain-timeout", 9999, "--peer-timeout", 9999]
     node = start_process("--peers", peer.client.address, *patience)
     wait_until(lambda: node.client.get("/readyz").ok)
-    peer.send(signal.SIGSTOP)
+    peer.send_signal(signal.SIGSTOP)
     os.waitpid(peer.process.pid, os.WUNTRACED)  # until it has stopped
     node.client.post("/increment")
-    node.send(signal.SIGINT)
+    node.send_signal(signal.SIGINT)
     node.read_log_until("stopping: signal=SIGINT")
     wait_until(lambda: node.client.post("/increment").status_code == 503)
     assert get_problem(node.client.get("/readyz")) == (503, "stopping")
-    node.send(signal.SIGTERM)
+    node.send_signal(signal.SIGTERM)
     assert node.wait() != 0
 
 

@@ -10,9 +10,7 @@ import pytest
 
 from counter import __version__
 from counter.runtime.check import run_check
-from tests.helpers import get_problem, wait_until
-
-CLOSED_PORT = "127.0.0.1:1"  # nothing listens there
+from tests.helpers import UNREACHABLE, get_problem, wait_until
 
 
 def test_node_describes_itself(start_node, tmp_path):
@@ -48,7 +46,7 @@ def test_node_is_not_ready_until_its_seed_responds(start_node, monkeypatch):
     """It is still healthy and accepts plain increments."""
     monkeypatch.setattr("counter.api.handlers.JOIN_WAIT_S", 0.0)
     monkeypatch.setattr("counter.protocol.transport.Transport.resolve", lambda *_: [])
-    node = start_node(peers=(CLOSED_PORT,))
+    node = start_node(peers=(UNREACHABLE,))
     old_key = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
     for method, path, headers, cause in (
         ("GET", "/readyz", {}, "not-ready"),
@@ -56,7 +54,7 @@ def test_node_is_not_ready_until_its_seed_responds(start_node, monkeypatch):
         ("POST", "/increment", old_key, "time-unknown"),
     ):
         assert get_problem(node.request(method, path, headers=headers)) == (503, cause)
-    assert CLOSED_PORT in node.get("/readyz").json()["detail"]
+    assert UNREACHABLE in node.get("/readyz").json()["detail"]
     assert node.get("/healthz").ok
     assert node.post("/increment").ok
     assert node.count() == 1
@@ -110,19 +108,19 @@ def test_root_is_a_short_index_outside_a_browser(node):
 
 
 def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
-    monkeypatch.setenv("http_proxy", f"http://{CLOSED_PORT}")
-    node = start_node(peers=(CLOSED_PORT,))
+    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")
+    node = start_node(peers=(UNREACHABLE,))
     port = f"--port={node.internals.server.port}"
     run_check([port])
     assert capsys.readouterr().out == '{"status": "alive"}\n'
-    with pytest.raises(OSError, match=f"waiting for {CLOSED_PORT}"):
+    with pytest.raises(OSError, match=f"waiting for {UNREACHABLE}"):
         run_check([port, "--wait=0.1"])
-    with pytest.raises(OSError, match=f"no response from http://{CLOSED_PORT}/healthz"):
+    with pytest.raises(OSError, match=f"no response from http://{UNREACHABLE}/healthz"):
         run_check(["--port=1"])
 
 
 def test_check_waits_until_a_node_is_ready(start_node, capsys):
-    node = start_node(peers=(CLOSED_PORT,), join_timeout=0.5)
+    node = start_node(peers=(UNREACHABLE,), join_timeout=0.5)
     run_check([f"--port={node.internals.server.port}", "--wait=60"])
     assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'
 

@@ -9,7 +9,7 @@ import pytest
 from counter.api import internal
 from counter.protocol.transport import Transport
 from counter.runtime.logs import ThrottledLog
-from tests.helpers import DEADLINE_S, get_problem, wait_until, write_private
+from tests.helpers import DEADLINE_S, UNREACHABLE, get_problem, wait_until, write_private
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_a_version_2_0_node_is_told_to_upgrade(node):
 
 def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monkeypatch):
     monkeypatch.setattr("counter.api.handlers.JOIN_WAIT_S", 0.0)
-    node = start_node(peers=("127.0.0.1:1",))
+    node = start_node(peers=(UNREACHABLE,))
     for path in ("/increment?max=30", "/increment?min=0&amount=0", "/reset"):
         assert get_problem(node.post(path)) == (503, "not-ready")
     assert get_problem(node.delete("/count")) == (503, "not-ready")
@@ -92,7 +92,7 @@ def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
 
 def test_keys_work_as_soon_as_all_seeds_refuse_connections(start_node, monkeypatch):
     monkeypatch.setattr("counter.api.handlers.JOIN_WAIT_S", DEADLINE_S)
-    node = start_node(peers=("127.0.0.1:1",))
+    node = start_node(peers=(UNREACHABLE,))
     assert node.post("/increment", headers={"Idempotency-Key": "a"}).ok
 
 

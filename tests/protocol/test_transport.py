@@ -13,7 +13,7 @@ from counter.protocol.errors import PeerDown, PeerError, PeerRejected
 from counter.protocol.messages import Envelope, HelloRequest
 from counter.protocol.signing import SIGNATURE_HEADER, Signer
 from counter.protocol.transport import Transport
-from tests.helpers import DEADLINE_S, Client, wait_until
+from tests.helpers import DEADLINE_S, UNREACHABLE, Client, wait_until
 
 HELLO = Envelope("aaaaaaaa-0000-8000", "", 1, HelloRequest())
 ONCE = RetryPolicy(BackoffRetry(total=0), DEADLINE_S, DEADLINE_S)
@@ -73,7 +73,7 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
         receiver = start_node(advertise=proxy, **quiet)
         sender = start_node(
             peers=(proxy,),
-            advertise="127.0.0.1:1",
+            advertise=UNREACHABLE,
             retry_backoff=0.02,
             retry_backoff_max=0.1,
             **quiet,
@@ -89,7 +89,7 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
 
 def test_a_refused_probe_means_down_and_is_not_a_failed_message(transport):
     with pytest.raises(PeerDown):
-        transport.send("127.0.0.1:1", HELLO, ONCE)
+        transport.send(UNREACHABLE, HELLO, ONCE)
     assert transport.traffic.totals()["messages_failed"] == 0
 
 

@@ -56,7 +56,7 @@ def test_node_runs_without_posix_only_calls(start_process, tmp_path, monkeypatch
     metrics = node.client.get("/metrics")
     assert metrics.ok
     assert "process_max_fds" not in metrics.text
-    node.send(signal.SIGTERM)
+    node.send_signal(signal.SIGTERM)
     assert node.wait() == 0
 
 
