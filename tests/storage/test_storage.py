@@ -23,16 +23,15 @@ from tests.helpers import DEADLINE_S, NOW, list_values, load, save, send_changes
 
 ROOT = Path(__file__).parents[2]
 
-# Counts until it is killed, and prints every value that it has saved.
+# A program that increments a counter until it is killed, and prints each value once it is saved.
 COUNT_FOREVER = """
 import sys
-sys.path.append("tests")
-from tests.storage.test_storage import NOW, open_writer
+from tests.storage.test_storage import DEADLINE_S, NOW, open_writer
 store, writer = open_writer(sys.argv[1])
 writer.start()
 while True:
     result = store.increment("visits", 1, NOW)
-    if writer.wait_until_saved(result.dot, 5):
+    if writer.wait_until_saved(result.dot, DEADLINE_S):
         print(result.values["visits"], flush=True)
 """
 
@@ -80,7 +79,8 @@ def test_every_kind_of_change_can_be_loaded(tmp_path):
 
 
 def test_empty_file_becomes_private(tmp_path):
-    (tmp_path / "data").touch(mode=0o644)
+    (tmp_path / "data").touch()
+    (tmp_path / "data").chmod(0o644)  # Unlike touch(mode=...), chmod() ignores the umask.
     save(tmp_path / "data", make_store())
     assert (tmp_path / "data").stat().st_mode & 0o777 == 0o600
 
@@ -194,14 +194,14 @@ def test_damaged_file_is_rejected_or_loaded_correctly(tmp_path, times):
 
 
 @contextlib.contextmanager
-def full_disk(size):
-    """Limit this process's files to `size` bytes."""
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard_limit))
+def full_disk(max_file_bytes):
+    """Simulate a full disk by limiting the size of the files that this process writes."""
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (max_file_bytes, hard_limit))
     try:
         yield
     finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (hard_limit, hard_limit))
+        resource.setrlimit(resource.RLIMIT_FSIZE, (soft_limit, hard_limit))
 
 
 def test_node_continues_while_the_disk_is_full(tmp_path, monkeypatch, caplog):
