@@ -8,6 +8,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
+import uuid
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -22,6 +23,7 @@ from counter.storage.writer import DataWriter
 from tests.helpers import DEADLINE_S, NOW, list_values, load, save, send_changes, wait_until
 
 ROOT = Path(__file__).parents[2]
+AFTER_EXPIRY = NOW + 7 * 86_400  # Windows and keys that date from NOW have expired a week later.
 
 # A program that increments a counter until it is killed, and prints each value once it is saved.
 COUNT_FOREVER = """
@@ -60,7 +62,8 @@ def make_store():
         store.increment(f"counter-{number}", number + 1, NOW)
     store.increment("visits@1h", 3, NOW)
     store.increment_many({"a": 1, "b": 2}, NOW, "key")
-    other.increment_many({"a": 1, "b": 2}, NOW + 1, "key")  # counted twice, so cancelled
+    # A second node counts the same request, so merging creates a cancellation.
+    other.increment_many({"a": 1, "b": 2}, NOW + 1, "key")
     for change in other.dump():
         store.merge(change)
     store.reset("counter-1", 7, NOW)
@@ -110,40 +113,77 @@ def test_file_is_read_in_bounded_pages(tmp_path):
     assert load(tmp_path / "data").dump() == store.dump()
 
 
-def test_file_drops_exactly_what_memory_drops(tmp_path):
+def stop_and_compare(path, store, writer):
+    """Stop the writer, assert that the file holds exactly what `store` does, and load the file."""
+    assert writer.stop(DEADLINE_S)
+    with contextlib.closing(DataFile(str(path), "test")) as file:
+        assert list(file.changes()) == store.dump()
+    return load(path)
+
+
+def test_expired_windows_keys_and_cancellations_are_deleted_from_the_file(tmp_path):
     store, writer = start_writer(tmp_path / "data")
     peer = CounterStore()
-    for node in (store, peer):
-        node.increment_many({"old@1s": 1, "revived@1s": 1}, NOW, "duplicate")
+    for node in (store, peer):  # Counting one request on both nodes creates a cancellation.
+        node.increment("old@1s", 1, NOW, "key")
     send_changes(peer, store)
-    later = NOW + 10**6
-    for id, number, now in (("a", 1, NOW), ("b", 1, later), ("b", 2, later)):
-        key = SessionKey(f"{id * 32}/{store.replica}", number)
-        assert writer.wait_until_saved(store.increment("a", 1, now, key).dot, DEADLINE_S)
-    store.expire(later, store.vector())
-    store.increment("revived@1s", 5, NOW, "after the clock went back")
-    assert writer.stop(DEADLINE_S)
+    assert writer.wait_until_saved(store.increment("visits", 1, NOW).dot, DEADLINE_S)
 
-    with contextlib.closing(DataFile(str(tmp_path / "data"), "test")) as file:
-        assert list(file.changes()) == store.dump()
-    loaded = load(tmp_path / "data")
-    assert loaded.increment("a", 1, later, key).is_replay
-    assert list_values(loaded) == {"a": 3, "revived@1s": 5, "visits": 1}
+    store.expire(AFTER_EXPIRY, store.vector())
+    loaded = stop_and_compare(tmp_path / "data", store, writer)
+    assert list_values(loaded) == {"visits": 2}
+    assert loaded.sizes()["idempotency_keys"] == loaded.sizes()["cancellations"] == 0
+
+
+def test_window_that_is_incremented_again_after_it_expired_stays_in_the_file(tmp_path):
+    """An expired window can be incremented again if the clock is set back."""
+    store, writer = start_writer(tmp_path / "data")
+    peer = CounterStore()
+    for node in (store, peer):  # The window's cancellation must not apply to its new value.
+        node.increment("revived@1s", 1, NOW, "duplicate")
+    send_changes(peer, store)
+    assert writer.wait_until_saved(store.increment("visits", 1, NOW).dot, DEADLINE_S)
+
+    store.expire(AFTER_EXPIRY, store.vector())
+    store.increment("revived@1s", 5, NOW, "new-key")
+    loaded = stop_and_compare(tmp_path / "data", store, writer)
+    assert list_values(loaded) == {"revived@1s": 5, "visits": 2}
+
+
+def test_file_keeps_only_the_latest_request_of_an_unexpired_session(tmp_path):
+    store, writer = start_writer(tmp_path / "data")
+    idle_session = f"{uuid.uuid4().hex}/{store.replica}"
+    active_session = f"{uuid.uuid4().hex}/{store.replica}"
+    latest_key = SessionKey(active_session, number=2)
+    for key, now in (
+        (SessionKey(idle_session, number=1), NOW),
+        (SessionKey(active_session, number=1), AFTER_EXPIRY),
+        (latest_key, AFTER_EXPIRY),
+    ):
+        dot = store.increment("orders", 1, now, key).dot
+        assert writer.wait_until_saved(dot, DEADLINE_S)
+
+    store.expire(AFTER_EXPIRY, store.vector())
+    loaded = stop_and_compare(tmp_path / "data", store, writer)
+    assert loaded.sizes()["idempotency_keys"] == 1
+    assert loaded.increment("orders", 1, AFTER_EXPIRY, latest_key).is_replay
+    assert list_values(loaded) == {"orders": 3, "visits": 1}
 
 
 def test_file_can_be_read_while_it_is_written_and_after_a_kill(tmp_path):
-    """A reader needs one consistent view across its queries."""
+    """Loading takes several queries, which must all see the same commit."""
     command = [sys.executable, "-B", "-c", COUNT_FOREVER, str(tmp_path / "data")]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
-        saved = [process.stdout.readline()]
+        saved_values = [process.stdout.readline()]
         for _ in range(50):
             assert list_values(load(tmp_path / "data"))["visits"] > 0
         process.kill()
-        saved += process.stdout
-    assert list_values(load(tmp_path / "data"))["visits"] >= int(saved[-1])
+        saved_values += process.stdout
+    assert list_values(load(tmp_path / "data"))["visits"] >= int(saved_values[-1])
 
 
 def test_kill_during_file_creation_is_harmless(tmp_path):
+    """Files that are copied in the middle of a transaction look as they would after a kill."""
     with contextlib.closing(sqlite3.connect(tmp_path / "data", isolation_level=None)) as db:
         db.execute("PRAGMA cache_size = 1")  # forces writes before the commit
         db.execute("BEGIN")
@@ -170,17 +210,17 @@ def test_other_files_are_rejected_and_left_untouched(tmp_path, content):
     assert path.read_bytes() == content
 
 
-@pytest.mark.parametrize("times", [50, pytest.param(500, marks=pytest.mark.heavy)])
-def test_damaged_file_is_rejected_or_loaded_correctly(tmp_path, times):
+@pytest.mark.parametrize("trials", [50, pytest.param(500, marks=pytest.mark.heavy)])
+def test_damaged_file_is_rejected_or_loaded_correctly(tmp_path, trials):
     store = make_store()
     path = tmp_path / "data"
     save(path, store)
     content = path.read_bytes()
     rng = random.Random(1)
     rejected = 0
-    for _ in range(times):
+    for _ in range(trials):
         damaged = bytearray(content)
-        damaged[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
+        damaged[rng.randrange(len(content))] ^= 1 << rng.randrange(8)  # Flip one bit.
         path.write_bytes(damaged)
         try:
             loaded = load(path)
@@ -190,7 +230,7 @@ def test_damaged_file_is_rejected_or_loaded_correctly(tmp_path, times):
             assert list_values(loaded) == list_values(store)
         for name in ("data-wal", "data-shm"):
             (tmp_path / name).unlink(missing_ok=True)
-    assert rejected > times / 10
+    assert rejected > trials / 10
 
 
 @contextlib.contextmanager
@@ -235,18 +275,35 @@ def test_file_that_was_deleted_is_written_and_locked_again(tmp_path, monkeypatch
     assert list_values(load(tmp_path / "data")) == {"visits": 2}
 
 
-def test_metadata_survives_a_restart_and_a_copy_is_recognized(tmp_path):
-    def restart(name, id):
-        _, writer = start_writer(tmp_path / name)
-        writer.set_metadata({"node": id})
-        assert writer.stop(DEADLINE_S)
-        return writer.loaded_metadata, writer.is_copy
+def run_writer_once(path, node_id):
+    """Open a data file, save `node_id` in its metadata, and return the stopped writer."""
+    _, writer = start_writer(path)
+    writer.set_metadata({"node": node_id})
+    assert writer.stop(DEADLINE_S)
+    return writer
 
-    assert restart("original", "1") == ({}, False)
-    assert restart("original", "2") == ({"node": "1"}, False)
+
+def test_metadata_survives_a_restart(tmp_path):
+    first_run = run_writer_once(tmp_path / "data", "first")
+    assert first_run.loaded_metadata == {}
+    assert not first_run.is_copy
+
+    second_run = run_writer_once(tmp_path / "data", "second")
+    assert second_run.loaded_metadata == {"node": "first"}
+    assert not second_run.is_copy
+
+
+def test_copied_file_is_reported_as_a_copy_only_on_its_first_run(tmp_path):
+    run_writer_once(tmp_path / "original", "original")
     shutil.copy(tmp_path / "original", tmp_path / "copy")
-    assert restart("copy", "3") == ({"node": "2"}, True)
-    assert restart("copy", "4") == ({"node": "3"}, False)
+
+    first_run = run_writer_once(tmp_path / "copy", "first")
+    assert first_run.loaded_metadata == {"node": "original"}
+    assert first_run.is_copy
+
+    second_run = run_writer_once(tmp_path / "copy", "second")
+    assert second_run.loaded_metadata == {"node": "first"}
+    assert not second_run.is_copy
 
 
 def test_abandoned_replica_is_replaced_in_the_file(tmp_path):
@@ -263,16 +320,19 @@ def test_abandoned_replica_is_replaced_in_the_file(tmp_path):
 def test_a_failed_start_leaves_a_file_readable_by_version_2_0(tmp_path):
     with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
         db.executescript(Path(__file__).with_name("format4.sql").read_text(encoding="utf-8"))
-        db.executescript("UPDATE item SET crc = 0")
+        db.executescript("UPDATE item SET crc = 0")  # Wrong checksums make the start fail.
         with pytest.raises(DataFileError, match="damaged"):
             open_writer(tmp_path / "data")
         assert db.execute("PRAGMA user_version").fetchone() == (4,)
 
 
 def test_damaged_metadata_is_not_mistaken_for_an_old_node_id(tmp_path):
+    """The `node` column holds the JSON array [metadata, checksum], but a bare id in format 4."""
+    damaged_json = "X{},0]"  # The opening bracket has been overwritten.
     save(tmp_path / "data", make_store())
     with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
-        db.executescript("UPDATE cluster SET node = 'X{},0]'")
+        db.execute("UPDATE cluster SET node = ?", [damaged_json])
+        db.commit()
     with pytest.raises(DataFileError, match="damaged"):
         open_writer(tmp_path / "data")
 

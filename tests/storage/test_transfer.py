@@ -16,7 +16,8 @@ def backup(tmp_path, capsys):
     """The path of a backup that contains VALUES and a tombstone."""
     store = CounterStore(key_window_s=1.0)
     store.increment_many({"a": 1, "blog/ü": 2, "deleted": 1, "w@1h": 3}, NOW)
-    for now in (NOW, NOW + 2):  # an import must not mistake these for duplicates
+    # The key expires between these increments, so an import must not treat them as duplicates.
+    for now in (NOW, NOW + 2):
         store.increment("large", MAX_AMOUNT, now, "key")
     store.reset("a", 5, NOW)
     store.reset("deleted", 0, NOW)
@@ -26,8 +27,8 @@ def backup(tmp_path, capsys):
     return tmp_path / "backup"
 
 
-def restore(data, *arguments, cluster="test"):
-    run_transfer("import", [f"--data={data}", f"--cluster={cluster}", *map(str, arguments)])
+def restore(data_path, *arguments, cluster="test"):
+    run_transfer("import", [f"--data={data_path}", f"--cluster={cluster}", *map(str, arguments)])
 
 
 def test_import_merges_and_is_idempotent(backup, tmp_path):
