@@ -7,39 +7,82 @@ import socket
 import subprocess
 import sys
 
+import pytest
+
 from counter.storage.datafile import lock_data_file
 from tests.helpers import DEADLINE_S, PROGRAM, get_problem, wait_until, write_private
 
 
-def test_cluster_survives_a_crash_and_a_shutdown(node, start_process):
-    """The seeds form a chain."""
-    second = start_process("--peers", node.address)
-    third = start_process("--peers", second.client.address, "--log-format", "json")
-    clients = [node, second.client, third.client]
-    wait_until(lambda: all(len(client.list_active_peers()) == 2 for client in clients))
-    key = {"Idempotency-Key": "a"}
-    for client in clients:
-        assert client.post("/increment/visits?acks=3&timeout=60").status_code == 200
-    assert node.post("/increment?acks=3&timeout=60", headers=key).json()["acks"] == 3
+def wait_until_connected(*nodes):
+    """Wait until every node lists all the others as active peers."""
+    wait_until(lambda: all(len(node.list_active_peers()) == len(nodes) - 1 for node in nodes))
 
-    second.kill()
-    wait_until(lambda: node.list_active_peers() == {third.client.address})
-    assert get_problem(node.get("/count/visits?fresh=true")) == (504, "peers-lost")
-    assert node.get("/count/visits?fresh=active").json()["count"] == 3
-    assert node.post("/increment?acks=3&timeout=0.1", headers=key).json()["acks"] == 2
+
+def list_peer_states(node):
+    return [peer["state"] for peer in node.get("/peers").json()["peers"]]
+
+
+def crash(process, observer):
+    """Kill a node, and wait until the node `observer` considers it dead."""
+    process.kill()
+    wait_until(lambda: "lost" in list_peer_states(observer))
+
+
+@pytest.fixture
+def killable_peer(node, start_node, start_process):
+    """The subprocess in a three-node cluster. `node` and the third node run in this process."""
+    survivor = start_node(peers=(node.address,))
+    process = start_process("--peers", node.address)
+    wait_until_connected(node, survivor, process.client)
+    return process
+
+
+def test_cluster_survives_a_crash_and_a_shutdown(node, start_process):
+    """Replicated increments survive a crash, and a graceful shutdown loses no increment."""
+    crashing = start_process("--peers", node.address)
+    leaving = start_process("--peers", crashing.client.address)  # It must discover `node`.
+    nodes = [node, crashing.client, leaving.client]
+    wait_until_connected(*nodes)
+    for client in nodes:
+        assert client.post("/increment/visits?acks=3&timeout=60").status_code == 200
+
+    crash(crashing, observer=node)
+    wait_until(lambda: node.list_active_peers() == {leaving.client.address})
+    assert node.count("visits") == 3
+
+    leaving.client.post("/increment/visits")
+    leaving.send_signal(signal.SIGTERM)
+    assert leaving.wait() == 0
+    assert node.count("visits") == 4
+    wait_until(lambda: list_peer_states(node) == ["lost"])  # Only the crashed node stays listed.
+
+
+def test_fresh_read_fails_until_a_crashed_peer_is_forgotten(node, killable_peer):
+    assert killable_peer.client.post("/increment?acks=3&timeout=60").status_code == 200
+    crash(killable_peer, observer=node)
+    assert get_problem(node.get("/count?fresh=true")) == (504, "peers-lost")
+    assert node.get("/count?fresh=active").json()["count"] == 1
 
     peers = node.get("/peers").json()["peers"]
-    (lost_id,) = [peer["id"] for peer in peers if peer["state"] == "lost"]
-    assert node.post(f"/peers/{lost_id}/forget").ok
-    assert node.get("/count/visits?fresh=true").json()["count"] == 3
+    (crashed_id,) = [peer["id"] for peer in peers if peer["state"] == "lost"]
+    assert node.post(f"/peers/{crashed_id}/forget").ok
+    assert node.get("/count?fresh=true").json()["count"] == 1
+    wait_until(lambda: list_peer_states(node) == ["active"])
 
-    third.client.post("/increment/visits")
-    third.send_signal(signal.SIGHUP)  # stops a node that has nothing to reload
-    assert third.wait() == 0
-    messages = [json.loads(line)["message"] for line in third.log.splitlines()]
+
+def test_replay_does_not_count_the_ack_of_a_crashed_peer(node, killable_peer):
+    headers = {"Idempotency-Key": "order-1"}
+    assert node.post("/increment?acks=3&timeout=60", headers=headers).json()["acks"] == 3
+    crash(killable_peer, observer=node)
+    assert node.post("/increment?acks=3&timeout=0.1", headers=headers).json()["acks"] == 2
+
+
+def test_sighup_stops_a_node_that_has_nothing_to_reload(start_process):
+    process = start_process("--log-format", "json")
+    process.send_signal(signal.SIGHUP)
+    assert process.wait() == 0
+    messages = [json.loads(line)["message"] for line in process.log.splitlines()]
     assert "stopping: signal=SIGHUP" in messages
-    assert node.count("visits") == 4
-    wait_until(lambda: node.get("/peers").json()["peers"] == [])
 
 
 def test_durable_increment_survives_a_crash_of_all_nodes(start_process, start_node, tmp_path):
@@ -53,40 +96,42 @@ def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monke
     """The node reports start-up through sd_notify and reloads on SIGHUP."""
     tokens = tmp_path / "tokens"
     write_private(tokens, "read old")
-    path = str(tmp_path / "socket")
-    monkeypatch.setenv("NOTIFY_SOCKET", path)
+    socket_path = str(tmp_path / "socket")
+    monkeypatch.setenv("NOTIFY_SOCKET", socket_path)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(path)
+        systemd.bind(socket_path)
         systemd.settimeout(DEADLINE_S)
-        node = start_process("--token-file", tokens)
+        process = start_process("--token-file", tokens)
         assert systemd.recv(100) == b"READY=1"
 
     for token in ("old", "new"):
         tokens.write_text(f"read {token}")
-        node.send_signal(signal.SIGHUP)
-        node.client.headers["Authorization"] = f"Bearer {token}"
-        wait_until(lambda: node.client.get("/count").ok)
-    node.client.headers["Authorization"] = "Bearer old"
-    assert node.client.get("/count").status_code == 401
-    for _ in range(2):  # as timeout(1) does
-        node.send_signal(signal.SIGTERM)
-    assert node.wait() == 0
+        process.send_signal(signal.SIGHUP)
+        process.client.headers["Authorization"] = f"Bearer {token}"
+        wait_until(lambda: process.client.get("/count").ok)
+    process.client.headers["Authorization"] = "Bearer old"
+    assert process.client.get("/count").status_code == 401
+    # timeout(1) sends its signal twice in quick succession, which must not abort the shutdown.
+    for _ in range(2):
+        process.send_signal(signal.SIGTERM)
+    assert process.wait() == 0
 
 
 def test_second_signal_aborts_the_drain(start_process):
     peer = start_process()
-    patience = ["--drain-timeout", 9999, "--peer-timeout", 9999]
-    node = start_process("--peers", peer.client.address, *patience)
-    wait_until(lambda: node.client.get("/readyz").ok)
+    long_timeouts = ["--drain-timeout", 9999, "--peer-timeout", 9999]
+    process = start_process("--peers", peer.client.address, *long_timeouts)
+    wait_until(lambda: process.client.get("/readyz").ok)
+    # The frozen peer never acknowledges the increment, so the drain cannot finish.
     peer.send_signal(signal.SIGSTOP)
-    os.waitpid(peer.process.pid, os.WUNTRACED)  # until it has stopped
-    node.client.post("/increment")
-    node.send_signal(signal.SIGINT)
-    node.read_log_until("stopping: signal=SIGINT")
-    wait_until(lambda: node.client.post("/increment").status_code == 503)
-    assert get_problem(node.client.get("/readyz")) == (503, "stopping")
-    node.send_signal(signal.SIGTERM)
-    assert node.wait() != 0
+    os.waitpid(peer.process.pid, os.WUNTRACED)  # Wait for SIGSTOP to take effect.
+    process.client.post("/increment")
+    process.send_signal(signal.SIGINT)
+    process.read_log_until("stopping: signal=SIGINT")
+    wait_until(lambda: process.client.post("/increment").status_code == 503)
+    assert get_problem(process.client.get("/readyz")) == (503, "stopping")
+    process.send_signal(signal.SIGTERM)
+    assert process.wait() != 0
 
 
 def test_start_up_failure_is_reported_in_one_line(node, tmp_path):
