@@ -22,21 +22,23 @@ from tests.helpers import PROGRAM, run_node, wait_until, write_private
 
 ROOT = PROGRAM.parent
 DOCUMENTS = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("[!.]*/README.md")]
-WITH_REQUESTS = [path for path in DOCUMENTS if re.search(r"^(\$ )?curl ", path.read_text(), re.M)]
+CURL_COMMAND = re.compile(r"^(\$ )?curl ", re.MULTILINE)
+DOCUMENTS_WITH_CURL = [path for path in DOCUMENTS if CURL_COMMAND.search(path.read_text())]
 UUID = re.compile("[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 FIRST_PORT = 8080
-DEFAULTS = re.compile(r"^\| `--([a-z-]+)[^`]*` \| *([^ ]*) *\|", re.MULTILINE)
+# Captures the name and the default value from a table row such as: | `--port N` | 8080 | ... |
+OPTION_ROW = re.compile(r"^\| `--([a-z-]+)[^`]*` \| *([^ ]*) *\|", re.MULTILINE)
 
-CURL = argparse.ArgumentParser()
-CURL.add_argument("-X", dest="method")
-CURL.add_argument("-d", dest="body")
-CURL.add_argument("-H", dest="headers", action="append", default=[])
-CURL.add_argument("-N", dest="is_stream", action="store_true")
-CURL.add_argument("-m", dest="timeout_s")
-CURL.add_argument("url")
+CURL_PARSER = argparse.ArgumentParser()
+CURL_PARSER.add_argument("-X", dest="method")
+CURL_PARSER.add_argument("-d", dest="body")
+CURL_PARSER.add_argument("-H", dest="headers", action="append", default=[])
+CURL_PARSER.add_argument("-N", dest="is_stream", action="store_true")
+CURL_PARSER.add_argument("-m", dest="timeout_s")
+CURL_PARSER.add_argument("url")
 
 
-def name_of(path):
+def relative_name(path):
     return str(path.relative_to(ROOT))
 
 
@@ -49,7 +51,7 @@ def find_blocks(text, language):
 
 
 def find_commands(text):
-    """Return all examples as [(command, its output or "")]."""
+    """Return (command, output) for each shell example. The output is "" if none is shown."""
     commands = []
     for block in find_blocks(text, "sh"):
         if block.startswith("$ "):
@@ -61,11 +63,11 @@ def find_commands(text):
 
 def send_like_curl(nodes, command):
     """Run a `curl` command with requests, and return the response body."""
-    options = CURL.parse_args(shlex.split(command)[1:])
+    options = CURL_PARSER.parse_args(shlex.split(command)[1:])
     url = urllib.parse.urlsplit(f"http://{options.url}")
     response = nodes[url.port - FIRST_PORT].request(
         method=options.method or ("POST" if options.body else "GET"),
-        path=urllib.parse.urlunsplit(("", "", *url[2:])),
+        path=url._replace(scheme="", netloc="").geturl(),
         data=options.body,
         headers=dict(header.split(": ") for header in options.headers),
         stream=options.is_stream,
@@ -76,27 +78,36 @@ def send_like_curl(nodes, command):
     return response.text
 
 
-def agree(nodes):
-    """Return whether the nodes have converged."""
+def have_converged(nodes):
+    """Return whether all nodes have applied the same increments."""
     first, *others = [node.internals.store.vector() for node in nodes]
     return all(vector == first for vector in others)
 
 
-@pytest.mark.parametrize("path", WITH_REQUESTS, ids=name_of)
+def test_curl_examples_are_found():
+    """If no document matched, pytest would skip the parametrized test instead of failing it."""
+    assert {ROOT / "README.md", ROOT / "docs/api.md"} <= set(DOCUMENTS_WITH_CURL)
+
+
+@pytest.mark.parametrize("path", DOCUMENTS_WITH_CURL, ids=relative_name)
 def test_curl_examples_match_real_responses(path, cluster):
-    ids = {}  # {id in the document: id in the test}
-    for command, output in find_commands(path.read_text()):
-        if not command.startswith("curl "):
-            continue
-        wait_until(lambda: agree(cluster))
-        command = UUID.sub(lambda match: ids[match[0]], command)
+    examples = [
+        (command, output)
+        for command, output in find_commands(path.read_text())
+        if command.startswith("curl ")
+    ]
+    assert examples, "the curl commands are not in a ```sh block"
+    real_ids = {}  # Maps each id in the document to the id that the node returned instead.
+    for command, output in examples:
+        wait_until(lambda: have_converged(cluster))
+        command = UUID.sub(lambda match: real_ids[match[0]], command)
         body = send_like_curl(cluster, command)
         if output == "":
-            assert '"status": ' not in body, command  # all errors have this field
+            assert '"status": ' not in body, command  # Every error response has this field.
             continue
         assert UUID.sub("ID", body) == UUID.sub("ID", output), command
         for shown, real in zip(UUID.findall(output), UUID.findall(body), strict=True):
-            assert ids.setdefault(shown, real) == real, command
+            assert real_ids.setdefault(shown, real) == real, command
 
 
 def test_data_file_examples_preserve_counts(tmp_path, monkeypatch):
@@ -104,15 +115,17 @@ def test_data_file_examples_preserve_counts(tmp_path, monkeypatch):
     monkeypatch.setattr("signal.signal", lambda *_: None)  # main() installs handlers
     with run_node(data="counter.db") as node:
         node.post("/increment/visits?durable=true")
+    subcommands_run = set()
     for command, _ in find_commands(read("docs/data.md")):
-        if command.startswith(
-            ("python counter_server.py export", "python counter_server.py import")
-        ):
-            program, _, output = command.partition(" > ")
-            with open(output or "output", "w") as file, contextlib.redirect_stdout(file):
-                assert main(shlex.split(program)[2:]) == 0
-        elif not command.startswith("python "):
+        if match := re.match(r"python counter_server\.py (export|import) ", command):
+            invocation, _, output_path = command.partition(" > ")
+            _python, _program, *arguments = shlex.split(invocation)
+            with open(output_path or "output", "w") as file, contextlib.redirect_stdout(file):
+                assert main(arguments) == 0
+            subcommands_run.add(match[1])
+        elif not command.startswith("python "):  # The other Python commands start a node.
             subprocess.run(["sh", "-ec", command], check=True)
+    assert subcommands_run == {"export", "import"}
     with run_node(data="new.db", cluster="counter-2") as node:
         assert node.count("visits") == 1
 
@@ -121,14 +134,16 @@ def test_commands_that_start_a_node_have_valid_options(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write_private(tmp_path / "secret", "x" * 64)
     text = "\n".join(path.read_text() for path in DOCUMENTS)
-    found = re.findall(r"^.*counter_server\.py (--.*)$", text, re.MULTILINE)
-    assert len(found) > 5
-    for arguments in found:
+    command_lines = re.findall(r"^.*counter_server\.py (--.*)$", text, re.MULTILINE)
+    assert len(command_lines) > 5
+    for arguments in command_lines:
         parse_arguments(shlex.split(arguments))
 
 
 def test_example_token_file_is_valid(tmp_path):
-    for text in find_blocks(read("docs/operations.md"), "text"):
+    examples = find_blocks(read("docs/operations.md"), "text")
+    assert examples, "the example token file is not in a ```text block"
+    for text in examples:
         Tokens(write_private(tmp_path / "tokens", text)).read()
 
 
@@ -148,7 +163,7 @@ def test_all_options_are_documented_with_their_defaults():
         if isinstance(default, float):
             default = f"{default:g}"
         defaults[field.name.replace("_", "-")] = str(default)
-    assert dict(DEFAULTS.findall(read("docs/operations.md"))) == defaults
+    assert dict(OPTION_ROW.findall(read("docs/operations.md"))) == defaults
 
 
 def test_all_problem_types_are_documented():
@@ -186,7 +201,7 @@ def find_anchors(path):
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("path", DOCUMENTS, ids=name_of)
+@pytest.mark.parametrize("path", DOCUMENTS, ids=relative_name)
 def test_links_resolve(path):
     for link in re.findall(r"\]\(([^)]+)\)", path.read_text()):
         url = urllib.parse.urlsplit(link)
