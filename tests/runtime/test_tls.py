@@ -13,7 +13,7 @@ from counter.runtime.config import Config
 from counter.runtime.credentials import Certificates
 from tests.helpers import connect, wait_until
 
-EC = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+NEW_EC_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 
 
 def openssl(folder, *arguments):
@@ -24,32 +24,33 @@ def make_authority(folder):
     """Create a CA in `folder`: ca.crt and ca.key."""
     extensions = ["-addext", "keyUsage=critical,keyCertSign"]
     files = ["-keyout", "ca.key", "-out", "ca.crt"]
-    openssl(folder, "req", "-x509", *EC, "-subj", "/CN=CA", *extensions, *files)
+    openssl(folder, "req", "-x509", *NEW_EC_KEY, "-subj", "/CN=CA", *extensions, *files)
 
 
-def make_certificate(folder, name):
+def make_certificate(folder, name, valid_days=30):
     """Create a localhost certificate signed by the CA: NAME.crt and NAME.key."""
     extensions = ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
     extensions += ["-addext", "extendedKeyUsage=serverAuth,clientAuth"]
     files = ["-keyout", f"{name}.key", "-out", f"{name}.csr"]
-    openssl(folder, "req", *EC, "-subj", f"/CN={name}", *extensions, *files)
+    openssl(folder, "req", *NEW_EC_KEY, "-subj", f"/CN={name}", *extensions, *files)
     authority = ["-CA", "ca.crt", "-CAkey", "ca.key", "-copy_extensions", "copy"]
     files = ["-in", f"{name}.csr", "-out", f"{name}.crt"]
-    openssl(folder, "x509", "-req", *authority, *files)
+    openssl(folder, "x509", "-req", *authority, "-days", str(valid_days), *files)
 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
-    """Return a directory with a CA and two certificates."""
+    """Return a directory with a CA and the certificates "node", "new" and "expired"."""
     folder = tmp_path_factory.mktemp("certificates")
     make_authority(folder)
     make_certificate(folder, "node")
     make_certificate(folder, "new")
+    make_certificate(folder, "expired", valid_days=0)
     return folder
 
 
 @pytest.fixture
-def options(folder, tmp_path):
+def tls_options(folder, tmp_path):
     """Return the options of a node with its own copy of a certificate."""
     for name in ("node.crt", "node.key", "ca.crt"):
         shutil.copy(folder / name, tmp_path)
@@ -60,30 +61,30 @@ def options(folder, tmp_path):
     }
 
 
-def test_nodes_with_a_common_ca_form_a_cluster(start_node, options):
-    node = start_node(**options)
-    peer = start_node(peers=(node.address,), **options)
+def test_nodes_with_a_common_ca_form_a_cluster(start_node, tls_options):
+    node = start_node(**tls_options)
+    peer = start_node(peers=(node.address,), **tls_options)
     assert peer.post("/increment?acks=2").json()["acks"] == 2
     assert node.count() == 1
 
 
-def test_internal_endpoints_require_a_certificate(start_node, options):
-    node = start_node(**options)
+def test_internal_endpoints_require_a_certificate(start_node, tls_options):
+    node = start_node(**tls_options)
     assert node.post("/internal/push").status_code == 403
-    node.cert = (options["tls_cert"], options["tls_key"])
-    assert node.post("/internal/push").status_code == 401  # the signature is still missing
+    node.cert = (tls_options["tls_cert"], tls_options["tls_key"])
+    assert node.post("/internal/push").status_code == 401  # The request is still unsigned.
 
 
-def test_clients_can_be_required_to_have_a_certificate(start_node, options):
-    node = start_node(tls_client_auth="required", **options)
+def test_clients_can_be_required_to_have_a_certificate(start_node, tls_options):
+    node = start_node(tls_client_auth="required", **tls_options)
     with pytest.raises(requests.ConnectionError):
         node.get("/count")
-    node.cert = (options["tls_cert"], options["tls_key"])
+    node.cert = (tls_options["tls_cert"], tls_options["tls_key"])
     assert node.get("/count").ok
 
 
-def test_wrong_scheme_gets_a_helpful_error(start_node, options):
-    with connect(start_node(**options)) as client:
+def test_wrong_scheme_gets_a_helpful_error(start_node, tls_options):
+    with connect(start_node(**tls_options)) as client:
         client.sendall(b"GET /count HTTP/1.1\r\n\r\n")
         assert b"use https://" in client.recv(9999)
     with connect(start_node()) as client:
@@ -91,44 +92,62 @@ def test_wrong_scheme_gets_a_helpful_error(start_node, options):
         assert b"use http://" in client.recv(9999)
 
 
-def test_key_that_other_users_can_read_is_rejected(start_node, options):
-    os.chmod(options["tls_key"], 0o644)
+def test_key_that_other_users_can_read_is_rejected(start_node, tls_options):
+    os.chmod(tls_options["tls_key"], 0o644)
     with pytest.raises(ValueError, match="accessible to other users"):
-        start_node(**options)
+        start_node(**tls_options)
 
 
-def test_new_certificates_are_used_without_a_restart(start_node, options, folder):
+def test_new_certificates_are_used_without_a_restart(start_node, tls_options, folder):
     """The old certificate stays in use while the new one does not match the key."""
-    node = start_node(**options)
+    node = start_node(**tls_options)
 
-    def read_certificate():
+    def read_common_name():
         with connect(node) as client:
-            context = ssl.create_default_context(cafile=options["tls_ca"])
+            context = ssl.create_default_context(cafile=tls_options["tls_ca"])
             with context.wrap_socket(client, server_hostname="localhost") as tls_client:
-                ((name,),) = tls_client.getpeercert()["subject"]
-        return name
+                (attributes,) = tls_client.getpeercert()["subject"]
+        return dict(attributes)["commonName"]
 
-    shutil.copy(folder / "new.crt", options["tls_cert"])
+    shutil.copy(folder / "new.crt", tls_options["tls_cert"])
     node.internals.credentials.reload()
-    assert read_certificate() == ("commonName", "node")
-    shutil.copy(folder / "new.key", options["tls_key"])
-    wait_until(lambda: read_certificate() == ("commonName", "new"))
+    assert read_common_name() == "node"
+    shutil.copy(folder / "new.key", tls_options["tls_key"])
+    wait_until(lambda: read_common_name() == "new")
 
 
-def test_fixing_the_permissions_of_a_renewed_key_triggers_a_reload(options):
-    certificates = Certificates(Config(**options))
-    os.chmod(options["tls_key"], 0o644)
+def test_fixing_the_permissions_of_a_renewed_key_triggers_a_reload(tls_options):
+    certificates = Certificates(Config(**tls_options))
+    os.chmod(tls_options["tls_key"], 0o644)
     with pytest.raises(ValueError, match="chmod"):
         certificates.read()
-    os.chmod(options["tls_key"], 0o600)
+    os.chmod(tls_options["tls_key"], 0o600)
     assert certificates.have_changed()
 
 
-def test_check_does_not_verify_the_certificate(start_node, options, capsys):
+def run_check_with_tls(node, cert_path, key_path):
+    port = node.internals.server.port
+    run_check([f"--port={port}", "--wait=60", f"--tls-cert={cert_path}", f"--tls-key={key_path}"])
+
+
+def test_check_presents_a_certificate_and_accepts_an_unknown_ca(start_node, tls_options, capsys):
+    node = start_node(tls_client_auth="required", **tls_options)
+    run_check_with_tls(node, tls_options["tls_cert"], tls_options["tls_key"])
+    assert '"status": "ready"' in capsys.readouterr().out
+
+
+def test_check_accepts_an_expired_certificate_on_a_node_without_a_ca(start_node, folder, capsys):
     """An expired certificate must not make an orchestrator restart the node."""
-    node = start_node(tls_client_auth="required", **options)
-    arguments = [f"--port={node.internals.server.port}", "--wait=60"]
-    for name in ("tls_cert", "tls_key"):
-        arguments += [f"--{name.replace('_', '-')}", options[name]]
-    run_check(arguments)
+    cert_path, key_path = str(folder / "expired.crt"), str(folder / "expired.key")
+    node = start_node(tls_cert=cert_path, tls_key=key_path)
+
+    def has_expired():
+        try:
+            node.get("/healthz", verify=str(folder / "ca.crt"), headers={"Connection": "close"})
+        except requests.exceptions.SSLError as error:
+            return "certificate has expired" in str(error)
+        return False
+
+    wait_until(has_expired)
+    run_check_with_tls(node, cert_path, key_path)
     assert '"status": "ready"' in capsys.readouterr().out
