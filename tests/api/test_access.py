@@ -3,6 +3,7 @@
 import pytest
 
 SHOP = "https://shop.example"
+FROM_SHOP = {"Origin": SHOP, "Sec-Fetch-Site": "cross-site"}  # headers that a browser sends
 
 
 @pytest.mark.parametrize(
@@ -21,12 +22,11 @@ SHOP = "https://shop.example"
     ],
 )
 def test_loopback_node_accepts_only_local_host_names(node, host, status):
-    """This prevents DNS rebinding."""
+    """In a DNS rebinding attack, a web page reaches the node under the attacker's host name."""
     assert node.get("/count", headers={"Host": host}).status_code == status
 
 
-def test_configured_host_names_are_accepted(start_node):
-    """Both --allow-host and --advertise add names."""
+def test_allowed_and_advertised_host_names_are_accepted(start_node):
     node = start_node(allow_host=("counter.example",), advertise="box1.example:8080")
     for host in (
         "counter.example",
@@ -36,11 +36,14 @@ def test_configured_host_names_are_accepted(start_node):
     ):
         assert node.get("/count", headers={"Host": host}).status_code == 200
     assert node.get("/count", headers={"Host": "other.example"}).status_code == 421
+
+
+def test_wildcard_allows_any_host_name(start_node):
     node = start_node(allow_host=("*",))
     assert node.get("/count", headers={"Host": "other.example"}).status_code == 200
 
 
-def test_public_node_accepts_any_host_by_default(start_node):
+def test_public_node_accepts_any_host_unless_allow_host_is_set(start_node):
     headers = {"Host": "counter.example"}
     assert start_node(host="0.0.0.0").get("/count", headers=headers).status_code == 200
     node = start_node(host="0.0.0.0", allow_host=("box1.example",))
@@ -66,24 +69,34 @@ def test_cross_origin_writes_are_rejected(node, headers, status):
     assert node.get("/count", headers=headers).status_code == 200
 
 
-def test_allowed_origin_gets_cors_headers(start_node):
-    """They are needed on preflights, errors and streams too."""
-    node = start_node(cors_origin=(SHOP,))
-    headers = {"Origin": SHOP, "Sec-Fetch-Site": "cross-site"}
-    preflight = node.options("/increment", headers=headers).headers
-    assert preflight["Access-Control-Allow-Origin"] == SHOP
-    assert "POST" in preflight["Access-Control-Allow-Methods"]
-    assert "Idempotency-Key" in preflight["Access-Control-Allow-Headers"]
-    for path in ("/increment", "/wrong"):  # a page can also read errors
-        response = node.post(path, headers=headers)
+@pytest.fixture
+def cors_node(start_node):
+    """A node that allows cross-origin requests from SHOP."""
+    return start_node(cors_origin=(SHOP,))
+
+
+def test_preflight_from_an_allowed_origin_permits_keyed_increments(cors_node):
+    headers = cors_node.options("/increment", headers=FROM_SHOP).headers
+    assert headers["Access-Control-Allow-Origin"] == SHOP
+    assert "POST" in headers["Access-Control-Allow-Methods"]
+    assert "Idempotency-Key" in headers["Access-Control-Allow-Headers"]
+    assert cors_node.count() == 0
+
+
+def test_allowed_origin_can_read_responses_errors_and_streams(cors_node):
+    for path in ("/increment", "/no-such-path"):
+        response = cors_node.post(path, headers=FROM_SHOP)
         assert response.headers["Access-Control-Allow-Origin"] == SHOP
         assert response.headers["Vary"] == "Origin"
-    with node.get("/watch", headers=headers, stream=True) as stream:
+    with cors_node.get("/watch", headers=FROM_SHOP, stream=True) as stream:
         assert stream.headers["Access-Control-Allow-Origin"] == SHOP
-    assert node.count() == 1
-    other = {"Origin": "https://other.example"}
-    assert node.post("/increment", headers=other).status_code == 403
-    assert "Access-Control-Allow-Origin" not in node.get("/count", headers=other).headers
+    assert cors_node.count() == 1
+
+
+def test_other_origins_cannot_write_or_read_responses(cors_node):
+    headers = {"Origin": "https://other.example"}
+    assert cors_node.post("/increment", headers=headers).status_code == 403
+    assert "Access-Control-Allow-Origin" not in cors_node.get("/count", headers=headers).headers
 
 
 def test_wildcard_origin_does_not_allow_credentials(start_node):

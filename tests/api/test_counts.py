@@ -11,7 +11,7 @@ from counter.api import counts
 from counter.protocol.messages import Phase
 from tests.helpers import get_problem, run_node, wait_until
 
-MISSING_ID = "11111111-0000-8000-8000-000000000001"
+MISSING_ID = "11111111-0000-8000-8000-000000000001"  # an increment that never arrives
 
 
 # Consistent reads.
@@ -22,8 +22,8 @@ def test_read_can_wait_for_increments_of_several_nodes(cluster):
     for number in range(1, 11):
         ids.append(cluster[number % 3].post("/increment").json()["id"])
         assert cluster[0].get(f"/count?after={','.join(ids[-3:])}").json()["count"] == number
-    late = cluster[0].get(f"/count?after={ids[0]},{MISSING_ID}&timeout=0.01")
-    assert get_problem(late) == (504, "not-arrived")
+    response = cluster[0].get(f"/count?after={ids[0]},{MISSING_ID}&timeout=0.01")
+    assert get_problem(response) == (504, "not-arrived")
 
 
 def test_waiting_read_returns_at_shutdown():
@@ -37,8 +37,8 @@ def test_waiting_read_returns_at_shutdown():
 def test_fresh_read_includes_every_node(cluster):
     for number in range(1, 11):
         cluster[number % 3].post("/increment")
-        reply = cluster[0].get("/count?fresh=true").json()
-        assert reply == {"name": "default", "count": number, "nodes": 3}
+        body = cluster[0].get("/count?fresh=true").json()
+        assert body == {"name": "default", "count": number, "nodes": 3}
 
 
 # Windows.
@@ -55,15 +55,15 @@ def clock(monkeypatch):
 def test_series_returns_current_and_recent_windows(clock, node):
     node.internals.store.increment("visits@1d:2", 5, clock.now - 86_400)
     node.post("/increment/visits@1d:2?amount=3")
-    reply = node.get("/count/visits@1d:2?last=3").json()
-    assert reply["count"] == 3
-    assert reply["window"] == {"start": "2027-01-15T00:00:00Z", "seconds": 86_400}
-    assert reply["windows"] == [
+    body = node.get("/count/visits@1d:2?last=3").json()
+    assert body["count"] == 3
+    assert body["window"] == {"start": "2027-01-15T00:00:00Z", "seconds": 86_400}
+    assert body["windows"] == [
         ["2027-01-13T00:00:00Z", 0],
         ["2027-01-14T00:00:00Z", 5],
         ["2027-01-15T00:00:00Z", 3],
     ]
-    assert reply["total"] == 8
+    assert body["total"] == 8
 
 
 # Lists.
@@ -79,9 +79,9 @@ def test_listing_by_name_is_paginated(node):
 
 def test_listing_by_value_is_descending(node):
     node.post("/increments", json={"b": 5, "a": 5, "c": 3, "other": 9})
-    reply = node.get("/counts?order=value&limit=3").json()
-    assert list(reply["counts"].items()) == [("other", 9), ("a", 5), ("b", 5)]
-    assert reply["next"] is None
+    body = node.get("/counts?order=value&limit=3").json()
+    assert list(body["counts"].items()) == [("other", 9), ("a", 5), ("b", 5)]
+    assert body["next"] is None
 
 
 def test_page_size_defaults_to_100_with_a_maximum_of_1000(node):
@@ -90,6 +90,9 @@ def test_page_size_defaults_to_100_with_a_maximum_of_1000(node):
         node.post("/increments", json=dict.fromkeys(names, 1))
     assert len(node.get("/counts").json()["counts"]) == 100
     assert len(node.get("/counts?limit=1000").json()["counts"]) == 1000
+
+
+def test_listing_cannot_start_at_an_invalid_name(node):
     assert node.get("/counts?start=no/../name").status_code == 400
 
 
@@ -111,8 +114,7 @@ class Watcher:
         return None
 
 
-def test_watcher_gets_the_value_now_and_after_each_change(cluster):
-    """The change may come from any node."""
+def test_watcher_gets_the_value_now_and_after_a_change_on_any_node(cluster):
     watcher = Watcher(cluster[0], "/watch/visits")
     assert watcher.response.headers["Content-Type"] == "text/event-stream"
     assert watcher.read_event() == {"name": "visits", "count": 0}
@@ -124,14 +126,14 @@ def test_watcher_gets_the_value_now_and_after_each_change(cluster):
 
 def test_watch_coalesces_rapid_changes(node):
     """A stream carries at most ten events per second."""
-    began = time.monotonic()
+    started_at = time.monotonic()
     watcher = Watcher(node, "/watch")
     for _ in range(100):
         node.post("/increment")
     events = [watcher.read_event()]
     while events[-1]["count"] < 100:
         events.append(watcher.read_event())
-    duration_s = time.monotonic() - began
+    duration_s = time.monotonic() - started_at
     assert len(events) <= 1 + 10 * duration_s
     watcher.response.close()
 

@@ -19,7 +19,8 @@ def test_late_event_and_refund_land_in_their_own_window(node, at, month):
     node.post(f"/increments?at={at}", json={SERIES: 9, "total": 9})
     assert node.post(f"/increment/{SERIES}?amount=-8&min=0&at={at}").json()["count"] == 1
     windows = node.get(f"/count/{SERIES}?last=1000").json()["windows"]
-    assert [window for window in windows if window[1]] == [[f"{month}-01T00:00:00Z", 1]]
+    nonzero_windows = [(start, count) for start, count in windows if count != 0]
+    assert nonzero_windows == [(f"{month}-01T00:00:00Z", 1)]
 
 
 @pytest.mark.parametrize(
@@ -40,11 +41,16 @@ def test_invalid_time_changes_nothing(node, target, problem):
     assert node.get("/counts").json()["counts"] == {}
 
 
+def seconds_until_midnight(unix_time):
+    return -unix_time % 86_400
+
+
 def test_retry_after_points_to_the_end_of_the_window(node):
     before = node.get("/time").json()["time"]
     retry_after = int(node.post("/increment/x@1d?max=0").headers["Retry-After"])
     after = node.get("/time").json()["time"]
-    assert -after % 86_400 - 1 <= retry_after <= -before % 86_400 + 2
+    # The margins allow for rounding to whole seconds.
+    assert seconds_until_midnight(after) - 1 <= retry_after <= seconds_until_midnight(before) + 2
 
 
 @pytest.mark.parametrize("target", ["x?max=0", f"{SERIES}?max=0&at=1709251200"])

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from counter.crdt.errors import Discarded
+from counter.crdt.identifiers import format_increment_id, parse_increment_id
 from tests.helpers import NOW, connect, get_problem, wait_until
 
 MAX_AMOUNT = 2**53 - 1
@@ -22,7 +23,7 @@ def test_counts_do_not_overflow(node):
 
 
 def test_out_of_bounds_increment_is_rejected(node):
-    """The error includes the current value. An amount of 0 only checks the bounds."""
+    """A rejection reports the current value, and an amount of 0 only checks the bounds."""
     assert node.post("/increment/seats?amount=10&max=10").status_code == 200
     for query in ("max=10", "amount=-1&min=10", "amount=0&min=11"):
         response = node.post(f"/increment/seats?{query}")
@@ -44,11 +45,11 @@ def test_full_node_still_increments_existing_counters(start_node):
     assert node.post("/increment/a").json()["count"] == 2
 
 
-def test_increment_counts_even_if_the_client_disconnects(node):
-    """A truncated request does not."""
+def test_request_of_a_client_that_disconnects_counts_only_if_it_is_complete(node):
     head = b"POST /increment HTTP/1.1\r\nHost: localhost\r\nContent-Length: 13\r\n\r\n"
     request = head + b'{"amount": 5}'
-    for data in (request[:-1], request):
+    truncated_request = request.removesuffix(b"}")
+    for data in (truncated_request, request):
         with connect(node) as client:
             client.sendall(data)
     wait_until(lambda: node.count() > 0)
@@ -98,16 +99,16 @@ def test_reset_sets_a_counter_to_0_or_to_another_value(node):
 
 
 def test_keyed_request_can_be_retried(cluster):
-    """It counts once, whichever nodes receive it, and a replay returns the same id."""
+    """A retry on another node is not counted again, and returns the original response."""
     for path, body in (
         ("/increment/a?amount=5", None),
         ("/increments", {"a": 5, "b": 1}),
         ("/reset/a?to=5", None),
     ):
-        headers = {"Idempotency-Key": path}
+        headers = {"Idempotency-Key": str(uuid.uuid4())}
         first = cluster[0].post(path, json=body, headers=headers)
         assert "Idempotent-Replayed" not in first.headers
-        cluster[1].get(f"/count?after={first.json()['id']}")
+        cluster[1].get(f"/count?after={first.json()['id']}")  # Wait for replication.
         repeated = cluster[1].post(path, json=body, headers=headers)
         assert repeated.headers["Idempotent-Replayed"] == "true"
         assert repeated.json() == first.json()
@@ -134,13 +135,18 @@ def test_key_has_1_to_255_visible_ascii_characters(node, key):
     assert node.count() == 0
 
 
+def make_uuid7(unix_time):
+    """Return a UUIDv7 (RFC 9562) with the given timestamp and no random bits."""
+    milliseconds = f"{int(unix_time * 1000):012x}"
+    return f"{milliseconds[:8]}-{milliseconds[8:]}-7000-8000-000000000000"
+
+
 def test_uuid7_older_than_the_idempotency_window_is_rejected(start_node):
     """The node may already have forgotten a key that old."""
     node = start_node(idempotency_window=100.0)
     for age_s, status in ((90, 200), (110, 400)):
-        milliseconds = int((time.time() - age_s) * 1000)
-        key = uuid.UUID(int=milliseconds << 80 | 7 << 76 | 2 << 62)
-        response = node.post("/increment", headers={"Idempotency-Key": str(key)})
+        key = make_uuid7(time.time() - age_s)
+        response = node.post("/increment", headers={"Idempotency-Key": key})
         assert response.status_code == status
 
 
@@ -173,36 +179,68 @@ def test_too_few_acks_returns_202_and_still_counts(node):
 
 
 def test_durable_requires_a_synced_data_file(start_node, tmp_path):
-    """Otherwise a power failure could erase the increment."""
+    """Without a file and fsync, a power failure could erase a supposedly durable increment."""
     node_without_file = start_node()
-    node_that_does_not_wait = start_node(data=str(tmp_path / "data"), fsync="never")
-    for node in (node_without_file, node_that_does_not_wait):
+    node_without_fsync = start_node(data=str(tmp_path / "data"), fsync="never")
+    for node in (node_without_file, node_without_fsync):
         assert node.post("/increment?durable=true").status_code == 400
         assert node.count() == 0
 
 
 def test_increment_can_be_looked_up_by_its_id(node):
-    id = node.post("/increment").json()["id"]
-    assert uuid.UUID(id).version == 8
-    assert node.get(f"/increments/{id}").json() == {"id": id, "applied": True}
-    next_id = id[:-1] + "2"
-    assert node.get(f"/increments/{next_id}").status_code == 404
+    increment_id = node.post("/increment").json()["id"]
+    assert uuid.UUID(increment_id).version == 8
+    assert node.get(f"/increments/{increment_id}").json() == {"id": increment_id, "applied": True}
+    replica, sequence = parse_increment_id(increment_id)
+    unused_id = format_increment_id((replica, sequence + 1))
+    assert node.get(f"/increments/{unused_id}").status_code == 404
     assert node.get("/increments/4711").status_code == 400
 
 
-def test_session_replays_its_latest_request_and_rejects_invalid_ones(node):
-    home = node.post("/increment", headers={"Idempotency-Key": "session:42"}).json()["id"][:18]
+# Sessions.
+
+
+@pytest.fixture
+def send_in_session(node):
+    """A function that increments a counter with the key session:ID/HOME/SUFFIX.
+
+    The suffix is the request's number, optionally followed by a slash and a Unix time.
+    """
+    session_id = uuid.uuid4().hex
+    home = node.post("/increment/other").json()["id"][:18]  # The replica is the id's prefix.
 
     def send(suffix):
-        key = f"session:{'a' * 32}/{home}/{suffix}"
+        key = f"session:{session_id}/{home}/{suffix}"
         return node.post("/increment", headers={"Idempotency-Key": key})
 
-    assert [send(number).json()["count"] for number in (1, 2, 2)] == [2, 3, 3]
-    assert send(f"2/{int(time.time())}").headers["Idempotent-Replayed"] == "true"
-    assert get_problem(send(1)) == (409, "session-stale")
-    assert get_problem(send("3/1000")) == (400, "key-too-old")
-    assert {send(suffix).status_code for suffix in ("", "0", "x", "9" * 19)} == {400}
-    assert node.count("default") == 3
+    return send
+
+
+def test_session_replays_only_its_latest_request(node, send_in_session):
+    assert [send_in_session(number).json()["count"] for number in (1, 2, 2)] == [1, 2, 2]
+    assert send_in_session(f"2/{int(time.time())}").headers["Idempotent-Replayed"] == "true"
+    assert get_problem(send_in_session(1)) == (409, "session-stale")
+    assert node.count() == 2
+
+
+def test_session_request_older_than_the_idempotency_window_is_rejected(node, send_in_session):
+    a_day_ago = int(time.time()) - 86_400
+    assert get_problem(send_in_session(f"1/{a_day_ago}")) == (400, "key-too-old")
+    assert node.count() == 0
+
+
+def test_session_request_with_an_invalid_number_is_rejected(node, send_in_session):
+    for number in ("", "0", "x", "9" * 19):
+        assert send_in_session(number).status_code == 400
+    assert node.count() == 0
+
+
+def test_ordinary_key_may_start_with_the_session_prefix(node):
+    response = node.post("/increment", headers={"Idempotency-Key": "session:42"})
+    assert response.json()["count"] == 1
+
+
+# Errors and responses.
 
 
 def test_window_and_tombstone_limits_have_their_own_errors(start_node):

@@ -1,7 +1,5 @@
 """GET /metrics, checked with the Prometheus parser."""
 
-from collections import Counter
-
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -16,7 +14,7 @@ def read_metrics(text):
         assert family.documentation
         for sample in family.samples:
             key = (sample.name, *sample.labels.values())
-            assert key not in metrics  # one duplicate fails the whole scrape
+            assert key not in metrics  # A duplicate sample would fail the whole scrape.
             metrics[key] = sample.value
     return metrics
 
@@ -39,9 +37,10 @@ def test_sizes_and_limits_are_exported(node):
 
 
 def test_increments_total_excludes_the_previous_process(node, start_node, monkeypatch):
-    """Otherwise each restart would look like a burst of traffic."""
+    """Including an adopted replica's earlier increments would look like a burst of traffic."""
     monkeypatch.setattr("replication.DRAIN_STEP_S", DEADLINE_S)
-    node.post("/increment")  # or this node would take over the replica itself
+    # A node that has never written would keep the predecessor's replica for its own use.
+    node.post("/increment")
     with run_node(peers=(node.address,), drain_timeout=DEADLINE_S) as predecessor:
         for _ in range(5):
             predecessor.post("/increment?acks=2")
@@ -66,11 +65,12 @@ def test_requests_are_counted_by_route_and_status(node):
     for path in ("/count/a", "/count/b", "/count?x=1", "/wrong", "/wrong/2"):
         node.get(path)
     metrics = read_metrics(node.get("/metrics").text)
-    requests = Counter()
-    for (name, *labels), value in metrics.items():
-        if name == "counter_http_requests_total":
-            requests[tuple(labels)] = value
-    assert +requests == {("/count", "200"): 2, ("/count", "400"): 1, ("other", "404"): 2}
+    requests = {
+        tuple(labels): value
+        for (name, *labels), value in metrics.items()
+        if name == "counter_http_requests_total" and value > 0
+    }
+    assert requests == {("/count", "200"): 2, ("/count", "400"): 1, ("other", "404"): 2}
 
 
 def test_reaching_and_leaving_a_limit_is_logged(start_node, caplog):
@@ -88,8 +88,8 @@ def test_peer_and_data_file_status_are_exported(start_node, tmp_path):
     node = start_node(data=str(tmp_path / "data"))
     peer = start_node(peers=(node.address,))
     assert peer.post("/increment?acks=2").ok
-    confirmed = f'counter_peer_unconfirmed_increments{{address="{node.address}"}} 0\n'
-    wait_until(lambda: confirmed in peer.get("/metrics").text)
+    nothing_unconfirmed = f'counter_peer_unconfirmed_increments{{address="{node.address}"}} 0\n'
+    wait_until(lambda: nothing_unconfirmed in peer.get("/metrics").text)
     metrics = read_metrics(peer.get("/metrics").text)
     assert metrics["counter_peers", "active"] == 1
     assert metrics["counter_peers", "lost"] == 0
@@ -104,9 +104,9 @@ def test_peer_and_data_file_status_are_exported(start_node, tmp_path):
     "duration_s, bucket", [(0.00005, "0.0001"), (0.0001, "0.0001"), (0.3, "1")]
 )
 def test_histogram_buckets_are_cumulative(duration_s, bucket):
-    times = RequestMetrics()
-    times.observe("/count", 200, duration_s)
-    metrics = read_metrics(times.format())
+    request_metrics = RequestMetrics()
+    request_metrics.observe("/count", 200, duration_s)
+    metrics = read_metrics(request_metrics.format())
     name = "counter_http_request_duration_seconds"
     bounds = [bound for key, *_, bound in metrics if key == f"{name}_bucket"]
     counts = [metrics[f"{name}_bucket", "/count", bound] for bound in bounds]

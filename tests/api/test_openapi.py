@@ -11,7 +11,7 @@ from counter.api.status import OPENAPI
 from tests.helpers import run_node
 
 DOCUMENT = json.loads(OPENAPI)
-ID = "11111111-0000-8000-8000-000000000001"
+UNKNOWN_ID = "11111111-0000-8000-8000-000000000001"
 
 # Columns: method, OpenAPI path, request target, expected status.
 REQUESTS = """
@@ -67,11 +67,8 @@ def test_every_route_is_described_with_its_parameters():
             described[method.upper(), path] = in_query
 
     expected = {}
-    for path in PATHS.keys() - {
-        "/",
-        FORGET_PATH,
-        *INTERNAL_PATHS,
-    }:  # not part of the client API
+    outside_client_api = {"/", FORGET_PATH, *INTERNAL_PATHS}
+    for path in PATHS.keys() - outside_client_api:
         for method, route in PATHS[path].items():
             expected[method, path.replace("ID", "{id}")] = set(route.parameters)
             if path in PATHS_WITH_COUNTER:
@@ -95,7 +92,7 @@ def forbid_other_fields(schema):
 def test_response_matches_its_schema(node, row):
     method, path, target, status = row.split()
     body = {"visits": 1} if path == "/increments" else None
-    response = node.request(method, target.replace("{ID}", ID), json=body)
+    response = node.request(method, target.replace("{ID}", UNKNOWN_ID), json=body)
     assert response.status_code == int(status)
 
     responses = DOCUMENT["paths"][path][method.lower()]["responses"]

@@ -8,6 +8,7 @@ from tests.helpers import connect, get_problem, write_private
 
 ID = "11111111-0000-8000-8000-000000000001"
 
+# Columns: method, request target, expected status, expected part of the error's detail.
 INVALID_REQUESTS = """
 GET /conut                        404  no such path; POST /increment[/NAME]
 POST /increment/a%2F..%2Fb        400  no path segment that is . or ..
@@ -102,9 +103,9 @@ def test_request_is_rejected_before_its_body_is_read(start_node, tmp_path, line,
     head += ["Expect: 100-continue", "", ""]
     with connect(node) as client:
         client.sendall("\r\n".join(head).encode())
-        reply = client.recv(9999).decode()
-    assert reply.startswith(f"HTTP/1.1 {status} ")
-    assert "\r\nConnection: close\r\n" in reply
+        response = client.recv(9999).decode()
+    assert response.startswith(f"HTTP/1.1 {status} ")
+    assert "\r\nConnection: close\r\n" in response
 
 
 def test_peers_and_health_checks_are_served_when_clients_take_all_connections(start_node):
@@ -113,7 +114,7 @@ def test_peers_and_health_checks_are_served_when_clients_take_all_connections(st
     for watcher in watchers:
         watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert watcher.recv(99)
-    node.close()  # or its idle connection would be evicted
+    node.close()  # The server would make room by evicting this client's idle connection.
     assert get_problem(node.get("/count")) == (503, "connections-full")
     assert node.get("/healthz").ok
     peer = start_node(peers=(node.address,))
@@ -129,7 +130,8 @@ def test_request_meant_for_another_node_is_not_counted(node):
 
 
 def test_a_bug_in_a_handler_is_logged_and_returns_500(node, monkeypatch):
-    monkeypatch.setattr("counter.api.routes.log", log := Mock())
+    log = Mock()
+    monkeypatch.setattr("counter.api.routes.log", log)
     monkeypatch.setattr(node.internals.store, "value", Mock(side_effect=KeyError))
     assert node.get("/count").status_code == 500
     log.exception.assert_called_once()

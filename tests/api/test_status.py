@@ -42,16 +42,17 @@ def test_peers_can_include_a_count(node):
     assert node.get("/peers?count=no/../name").status_code == 400
 
 
-def test_node_is_not_ready_until_its_seed_responds(start_node, monkeypatch):
-    """It is still healthy and accepts plain increments."""
+def test_node_is_not_ready_while_its_seed_is_unreachable(start_node, monkeypatch):
+    """A node that is not ready still passes health checks and accepts plain increments."""
     monkeypatch.setattr("counter.api.handlers.JOIN_WAIT_S", 0.0)
     monkeypatch.setattr("counter.protocol.transport.Transport.resolve", lambda *_: [])
     node = start_node(peers=(UNREACHABLE,))
-    old_key = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
+    # The age of this UUIDv7, which dates from 1970, cannot be judged without the cluster time.
+    old_key_headers = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
     for method, path, headers, cause in (
         ("GET", "/readyz", {}, "not-ready"),
         ("GET", "/count?fresh=true", {}, "not-ready"),
-        ("POST", "/increment", old_key, "time-unknown"),
+        ("POST", "/increment", old_key_headers, "time-unknown"),
     ):
         assert get_problem(node.request(method, path, headers=headers)) == (503, cause)
     assert UNREACHABLE in node.get("/readyz").json()["detail"]
@@ -70,7 +71,7 @@ def test_ready_node_has_caught_up_with_its_seed(start_node):
 
 
 def test_node_keeps_counting_when_its_data_file_fails(start_node, tmp_path):
-    """It reports the failure to clients and operators, and in its exit status."""
+    """The failure shows in responses, status endpoints, metrics and the result of stop()."""
     folder = tmp_path / "disk"
     folder.mkdir()
     node = start_node(data=str(folder / "data"))
@@ -85,7 +86,7 @@ def test_node_keeps_counting_when_its_data_file_fails(start_node, tmp_path):
 
 
 def test_dashboard_has_a_strict_content_security_policy(node):
-    """Only the inline script and style are allowed, by hash."""
+    """The policy allows only the page's inline scripts and styles, identified by their hashes."""
     response = node.get("/", headers={"Accept": "text/html"})
     policy = response.headers["Content-Security-Policy"]
     assert policy.startswith("default-src 'none'; ")
@@ -108,13 +109,13 @@ def test_root_is_a_short_index_outside_a_browser(node):
 
 
 def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
-    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")
+    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")  # `check` must ignore proxies.
     node = start_node(peers=(UNREACHABLE,))
-    port = f"--port={node.internals.server.port}"
-    run_check([port])
+    port_option = f"--port={node.internals.server.port}"
+    run_check([port_option])
     assert capsys.readouterr().out == '{"status": "alive"}\n'
     with pytest.raises(OSError, match=f"waiting for {UNREACHABLE}"):
-        run_check([port, "--wait=0.1"])
+        run_check([port_option, "--wait=0.1"])
     with pytest.raises(OSError, match=f"no response from http://{UNREACHABLE}/healthz"):
         run_check(["--port=1"])
 

@@ -23,12 +23,12 @@ def node(start_node, token_file):
     return start_node(token_file=str(token_file))
 
 
-def show(token):
+def bearer_headers(token):
     return {"Authorization": f"Bearer {token}"}
 
 
 @pytest.mark.parametrize(
-    "token, read, write, write_shop",
+    "token, read_status, write_status, shop_write_status",
     [
         ("writer", 200, 200, 200),
         ("shop", 200, 403, 200),
@@ -37,16 +37,16 @@ def show(token):
         ("", 401, 401, 401),
     ],
 )
-def test_token_permissions_are_enforced(node, token, read, write, write_shop):
-    headers = show(token)
+def test_token_permissions_are_enforced(node, token, read_status, write_status, shop_write_status):
+    headers = bearer_headers(token)
     for path in ("/count", "/counts", "/peers"):
-        assert node.get(path, headers=headers).status_code == read
-    assert node.post("/increment/visits", headers=headers).status_code == write
-    assert node.post("/reset/visits", headers=headers).status_code == write
-    assert node.delete("/count/visits", headers=headers).status_code == write
-    assert node.post("/increment/shop.orders", headers=headers).status_code == write_shop
+        assert node.get(path, headers=headers).status_code == read_status
+    assert node.post("/increment/visits", headers=headers).status_code == write_status
+    assert node.post("/reset/visits", headers=headers).status_code == write_status
+    assert node.delete("/count/visits", headers=headers).status_code == write_status
+    assert node.post("/increment/shop.orders", headers=headers).status_code == shop_write_status
     batch = {"shop.orders": 1, "visits": 1}
-    assert node.post("/increments", json=batch, headers=headers).status_code == write
+    assert node.post("/increments", json=batch, headers=headers).status_code == write_status
 
 
 def test_missing_token_gets_a_challenge(node):
@@ -62,36 +62,36 @@ def test_some_paths_need_no_token(node):
 
 
 def test_metrics_require_a_token_only_for_counter_values(node):
-    node.post("/increment/visits", headers=show("writer"))
+    node.post("/increment/visits", headers=bearer_headers("writer"))
     assert "counter_increments_total 1\n" in node.get("/metrics").text
     assert "visits" not in node.get("/metrics").text
-    assert "visits" in node.get("/metrics", headers=show("reader")).text
+    assert "visits" in node.get("/metrics", headers=bearer_headers("reader")).text
 
 
 @pytest.mark.parametrize("key", ["order-4711", f"session:{'a' * 32}/11111111-0000-8000/1"])
 def test_two_clients_can_use_the_same_idempotency_key(node, key):
-    """Neither can see or interfere with the other's request."""
+    """Keys are scoped to a token, so one client cannot replay or block another's request."""
     for token in ("writer", "shop", "shop"):
-        headers = {"Idempotency-Key": key, **show(token)}
+        headers = {"Idempotency-Key": key, **bearer_headers(token)}
         response = node.post("/increment/shop.orders", headers=headers)
     assert response.headers["Idempotent-Replayed"] == "true"
     assert response.json()["count"] == 2
 
 
 def test_stream_ends_when_its_token_is_revoked(node, token_file):
-    with node.get("/watch", headers=show("reader"), stream=True) as stream:
+    with node.get("/watch", headers=bearer_headers("reader"), stream=True) as stream:
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
         token_file.write_text("write writer")
         node.internals.credentials.reload()
         assert not any(lines)
-    assert node.get("/count", headers=show("reader")).status_code == 401
+    assert node.get("/count", headers=bearer_headers("reader")).status_code == 401
 
 
 def test_invalid_file_keeps_the_old_tokens(node, token_file):
     token_file.write_text("write")
     node.internals.credentials.reload()
-    assert node.get("/count", headers=show("reader")).status_code == 200
+    assert node.get("/count", headers=bearer_headers("reader")).status_code == 200
 
 
 @pytest.mark.parametrize(
