@@ -6,7 +6,8 @@ import pytest
 
 from counter.cluster.clocks import JUMP_PROBATION_S, MAX_SKEW_S, ClusterClock
 
-START = 2e9
+START = 2e9  # the true Unix time when a test begins
+LARGE_ERROR_S = 1e6  # about twelve days, far more than MAX_SKEW_S
 
 
 class Machine:
@@ -20,9 +21,15 @@ class Machine:
         )
 
     def vote(self, dead=0, **peer_errors):
-        """Read the clocks of the active peers, and return the error of cluster time."""
-        for node_id, error_s in 2 * list(peer_errors.items()):  # a join and a heartbeat
-            self.clock.record(node_id, START + self.elapsed_s + error_s, self.elapsed_s)
+        """Read the peers' clocks, and return how many seconds cluster time is ahead of true time.
+
+        Args:
+            dead: The number of dead peers.
+            **peer_errors: How many seconds each active peer's clock is ahead, by node id.
+        """
+        for _message in ("join", "heartbeat"):  # A node reads a peer's clock from both.
+            for node_id, error_s in peer_errors.items():
+                self.clock.record(node_id, START + self.elapsed_s + error_s, self.elapsed_s)
         self.clock.update(peer_errors, dead)
         return self.clock.now() - START - self.elapsed_s
 
@@ -39,7 +46,7 @@ def test_a_lone_node_follows_its_wall_clock(machine):
 
 def test_cluster_time_is_the_median(machine):
     assert machine.vote(a=5, b=5000) == 5
-    machine.error_s = -1e6
+    machine.error_s = -LARGE_ERROR_S
     machine.elapsed_s = 10
     assert machine.vote(a=5, b=6) == 5
 
@@ -69,13 +76,13 @@ def test_two_clocks_that_never_agreed_need_a_third(machine):
 
 def test_two_clocks_that_once_agreed_survive_a_jump_of_either(machine):
     machine.vote(a=0)
-    machine.error_s = 1e6
+    machine.error_s = LARGE_ERROR_S
     assert machine.vote(a=0) == 0
     assert machine.clock.is_known
 
 
 def test_a_clock_that_was_never_set_has_no_vote():
-    machine = Machine(error_s=300 - START)
+    machine = Machine(error_s=300 - START)  # The clock shows five minutes into 1970.
     machine.vote()
     assert not machine.clock.is_known
     assert machine.vote(a=0) == 0
@@ -84,14 +91,14 @@ def test_a_clock_that_was_never_set_has_no_vote():
 
 @pytest.mark.parametrize("dead", [0, 1])
 def test_a_node_that_is_gone_has_no_vote(machine, dead):
-    machine.vote(a=-1e6)
+    machine.vote(a=-LARGE_ERROR_S)
     assert machine.vote(dead=dead) == 0
     assert machine.clock.is_known
 
 
 def test_a_crashed_node_and_its_successor_do_not_both_vote(machine):
     for node_id in ("crashed", "successor"):
-        machine.clock.record(node_id, START + 1e6, sent_at=0)
+        machine.clock.record(node_id, START + LARGE_ERROR_S, sent_at=0)
     machine.clock.update({"crashed", "successor"}, dead_count=0)
     assert machine.clock.now() == START
 
@@ -105,12 +112,12 @@ def test_skew_is_logged_once(machine, caplog):
 
 def test_the_horizon_follows_a_forward_jump_only_after_probation(machine):
     machine.elapsed_s = 9999
-    assert machine.vote(a=1e6, b=1e6) == 1e6
+    assert machine.vote(a=LARGE_ERROR_S, b=LARGE_ERROR_S) == LARGE_ERROR_S
     machine.elapsed_s += JUMP_PROBATION_S - 1
-    machine.vote(a=1e6, b=1e6)
+    machine.vote(a=LARGE_ERROR_S, b=LARGE_ERROR_S)
     assert machine.clock.horizon() == START + machine.elapsed_s
     machine.elapsed_s += 1
-    machine.vote(a=1e6, b=1e6)
+    machine.vote(a=LARGE_ERROR_S, b=LARGE_ERROR_S)
     assert machine.clock.horizon() == machine.clock.now()
 
 
@@ -129,22 +136,21 @@ def test_the_horizon_treats_many_small_steps_as_a_jump(machine, uptime_s):
 
 
 def test_the_horizon_never_follows_a_jump_without_a_quorum():
-    machine = Machine(error_s=1e6, horizon=START)
+    machine = Machine(error_s=LARGE_ERROR_S, horizon=START)
     machine.elapsed_s = 10 * JUMP_PROBATION_S
     machine.vote(dead=2)
     assert machine.clock.horizon() == START + machine.elapsed_s
 
 
 def test_the_horizon_retreats_as_soon_as_a_fast_clock_is_contradicted():
-    machine = Machine(error_s=1e6)
+    machine = Machine(error_s=LARGE_ERROR_S)
     machine.vote(a=0)
     assert machine.clock.horizon() == START
 
 
 def test_a_peer_keeps_its_vote_when_a_newer_one_with_the_same_time_leaves():
-    now = 1.8e9
-    clock = ClusterClock(monotonic=lambda: 0.0, wall=lambda: now + 400)
+    clock = ClusterClock(monotonic=lambda: 0.0, wall=lambda: START + 400)
     for peer_id in ("older", "newer"):
-        clock.record(peer_id, now, sent_at=0.0)
+        clock.record(peer_id, START, sent_at=0.0)
     clock.update({"older"}, dead_count=0)
     assert not clock.is_known

@@ -8,16 +8,21 @@ import pytest
 
 from counter.api import internal
 from counter.protocol.transport import Transport
+from counter.runtime.credentials import MIN_SECRET_BYTES
 from counter.runtime.logs import ThrottledLog
 from tests.helpers import DEADLINE_S, UNREACHABLE, get_problem, wait_until, write_private
 
 
 @pytest.fixture
 def write_secrets(tmp_path):
-    """A function that writes a secret file and returns its path."""
+    """A function that writes a secret file and returns its path.
+
+    Each secret is given as one character, which is repeated to reach the minimum length.
+    """
 
     def write(name, *secrets):
-        return write_private(tmp_path / name, "\n".join(secret * 32 for secret in secrets))
+        lines = [secret * MIN_SECRET_BYTES for secret in secrets]
+        return write_private(tmp_path / name, "\n".join(lines))
 
     return write
 
@@ -34,7 +39,7 @@ def count_rejections(node):
 def test_nodes_with_a_different_cluster_name_or_secret_are_rejected(
     start_node, write_secrets, caplog, monkeypatch, secret, cluster
 ):
-    """Each side logs the reason exactly once."""
+    """The sender and the receiver each log the rejection once, however often it recurs."""
     monkeypatch.setattr(internal, "log", ThrottledLog(logging.getLogger(), lambda: 0.0))
     node = start_node(secret_file=write_secrets("a", "a"))
     secret_file = write_secrets("b", secret)
@@ -77,11 +82,13 @@ def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monk
 
 def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
     """The first secret in a file signs messages, and all secrets are accepted."""
+    old, new = "1", "2"
     nodes = []
     for name in ("a", "b"):
         peers = tuple(node.address for node in nodes)
-        nodes.append(start_node(secret_file=write_secrets(name, "1"), peers=peers))
-    for secrets in ("12", "21", "2"):
+        nodes.append(start_node(secret_file=write_secrets(name, old), peers=peers))
+    # Accept the new secret, then sign with it, then drop the old one.
+    for secrets in ([old, new], [new, old], [new]):
         for node, name in zip(nodes, ("a", "b"), strict=True):
             write_secrets(name, *secrets)
             node.internals.credentials.reload()
@@ -100,9 +107,9 @@ def test_nodes_that_disagree_on_the_time_reject_windows_and_keys(start_node, mon
     """Two clocks that disagree cannot form a majority."""
     monkeypatch.setattr("counter.api.handlers.JOIN_WAIT_S", 0.0)
     node = start_node()
-    wall = time.time
+    real_time = time.time
     with monkeypatch.context() as patch:
-        patch.setattr(time, "time", lambda: wall() + 3600)
+        patch.setattr(time, "time", lambda: real_time() + 3600)
         start_node(peers=(node.address,))
     wait_until(lambda: not node.post("/increment/visits@1h").ok)
     assert get_problem(node.post("/increment/visits@1h")) == (503, "time-unknown")
@@ -112,7 +119,10 @@ def test_nodes_that_disagree_on_the_time_reject_windows_and_keys(start_node, mon
 
 
 def test_a_node_that_listens_on_all_interfaces_learns_its_address(start_node, monkeypatch):
-    """It ignores connections to itself, since Debian resolves the hostname to 127.0.1.1."""
+    """A node learns its address from a peer, and never from a connection to itself.
+
+    Debian resolves the machine's own hostname to 127.0.1.1, which other machines cannot use.
+    """
     resolved = []
     monkeypatch.setattr(Transport, "resolve", lambda *_: list(resolved))
     node = start_node(host="0.0.0.0", peers=("box1:8080",))

@@ -21,15 +21,24 @@ class Joiner:
         self.now = 0.0
         self.seeds = Seeds(["seed:1"])
         self.seeds.set_addresses("seed:1", addresses)
-        for address in addresses if error else []:
-            self.seeds.record_failure(address, error)
+        if error is not None:
+            for address in addresses:
+                self.seeds.record_failure(address, error)
         self.readiness = Readiness(self.seeds, 10.0, lambda: self.now)
 
     def is_ready(self, at=1.0, pulled=(), pending=()):
+        """Report the join's progress at time `at`, and return whether the node is then ready.
+
+        Args:
+            at: Seconds since the node started.
+            pulled: The addresses of the peers that the node has pulled from.
+            pending: The addresses of the peers that it has yet to pull from.
+        """
         self.now = at
         peers = members_at([*pulled, *pending])
         backlogs = {peer.id: NO_BACKLOG for peer in members_at(pulled)}
-        self.readiness.update(JoinProgress([OWN, *peers], peers, peers, backlogs))
+        progress = JoinProgress([OWN, *peers], active=peers, required=peers, pulled=backlogs)
+        self.readiness.update(progress)
         return not self.readiness.is_joining
 
 
@@ -37,12 +46,14 @@ def test_a_node_without_seeds_is_ready_immediately():
     assert not Readiness(Seeds([]), 10.0, lambda: 0.0).is_joining
 
 
-@pytest.mark.parametrize("seed, pulled", [("own:1", []), ("h1:1", ["h1:1"])])
-def test_a_node_that_is_its_own_only_seed_expects_to_be_discovered(monkeypatch, seed, pulled):
+@pytest.mark.parametrize("seed, pulled, grace_s", [("own:1", [], 2.0), ("h1:1", ["h1:1"], 0.0)])
+def test_a_node_that_is_its_own_only_seed_expects_to_be_discovered(
+    monkeypatch, seed, pulled, grace_s
+):
     monkeypatch.setattr("counter.cluster.joining.DISCOVERY_GRACE_S", 3.0)
     joiner = Joiner([seed])
     assert joiner.is_ready(at=1.0, pulled=pulled)
-    assert joiner.readiness.remaining_grace_s() == (0.0 if pulled else 2.0)
+    assert joiner.readiness.remaining_grace_s() == grace_s
 
 
 def test_a_node_is_ready_once_it_has_pulled_from_its_seeds_and_peers():

@@ -17,12 +17,27 @@ from counter.protocol.signing import BadSignature, Signer
 from tests.helpers import ALL, NOW, list_values, send_changes
 from tests.simulation.network import simulated_network
 
-A = "aaaaaaaa-0000-8000"
-B = "bbbbbbbb-0000-8000"
-C = "cccccccc-0000-8000"
+NODE_A = "aaaaaaaa-0000-8000"
+NODE_B = "bbbbbbbb-0000-8000"
+NODE_C = "cccccccc-0000-8000"
 
 INVALID_VALUES = [None, -1, 2**62, 1.5, 1e400, "x" * 300, "é\n", "\ud800", [[]], "h:99999"]
-PLAUSIBLE_VALUES = [True, 0, 5, 2**62 - 1, "", "a", "h:1", "..:1", A, B, C, [], {}, {C: 5}]
+PLAUSIBLE_VALUES = [
+    True,
+    0,
+    5,
+    2**62 - 1,
+    "",
+    "a",
+    "h:1",
+    "..:1",
+    NODE_A,
+    NODE_B,
+    NODE_C,
+    [],
+    {},
+    {NODE_C: 5},
+]
 FUZZ_VALUES = INVALID_VALUES + PLAUSIBLE_VALUES
 
 JSON_VALUES = st.recursive(
@@ -34,12 +49,13 @@ JSON_VALUES = st.recursive(
 
 def make_page():
     """Return a page with increments, windows, keys, a reset and a cancellation."""
-    store, other = CounterStore(new_replica=lambda: A), CounterStore(new_replica=lambda: B)
-    for each in (store, other):
-        each.increment_many({"a": 1, "w@1h": 2}, NOW, "key")
+    store = CounterStore(new_replica=lambda: NODE_A)
+    other = CounterStore(new_replica=lambda: NODE_B)
+    for node in (store, other):
+        node.increment_many({"a": 1, "w@1h": 2}, NOW, "key")
     store.reset("a", 3, NOW)
     send_changes(other, store)
-    start = {A: 0, B: 0}
+    start = {NODE_A: 0, NODE_B: 0}
     cancellations, end = store.cancellations_after(0, ALL)
     return Page(
         cancellations=cancellations,
@@ -53,17 +69,17 @@ def make_page():
 
 PAGE = make_page()
 ACK = Ack(
-    vector={A: 2},
-    partial={B: 1},
-    busy=[C],
+    vector={NODE_A: 2},
+    partial={NODE_B: 1},
+    busy=[NODE_C],
     log_position=0,
     log_digest="digest",
     stamp=0,
     phase=Phase.READY,
 )
 MEMBERS = [
-    Member(B, "10.0.0.1:80", incarnation=3),
-    Member(C, "[::1]:80", incarnation=1, state=State.DEAD, down_s=9),
+    Member(NODE_B, "10.0.0.1:80", incarnation=3),
+    Member(NODE_C, "[::1]:80", incarnation=1, state=State.DEAD, down_s=9),
 ]
 REQUESTS = [
     messages.HelloRequest(),
@@ -71,14 +87,14 @@ REQUESTS = [
     messages.HeartbeatRequest(),
     messages.PushRequest(PAGE, NOW),
     messages.PullRequest(ACK, wants_replica=True),
-    messages.HandoffRequest({C: 5}),
+    messages.HandoffRequest({NODE_C: 5}),
 ]
 RESPONSES = [
     messages.JoinResponse(MEMBERS, NOW, "2.1"),
     messages.HeartbeatResponse(
         members_digest="12", counts_digest="34", wall_time=NOW, version="2.1"
     ),
-    messages.PullResponse(PAGE, ACK, {C: 5}, NOW, messages.Backlog({C: "h3:1"}, True)),
+    messages.PullResponse(PAGE, ACK, {NODE_C: 5}, NOW, messages.Backlog({NODE_C: "h3:1"}, True)),
 ]
 
 
@@ -104,14 +120,17 @@ def vary(value, replacements=FUZZ_VALUES):
 
 
 def accepted_variants(envelope, replacements=FUZZ_VALUES):
+    """Yield the fuzzed copies of an envelope that the decoder accepts."""
     for fields in vary(as_json(envelope), replacements):
         with contextlib.suppress(ValueError):
             yield decode(json.dumps(fields).encode(), type(envelope.message))
 
 
-@pytest.mark.parametrize("message", REQUESTS + RESPONSES, ids=lambda each: type(each).__name__)
+@pytest.mark.parametrize(
+    "message", REQUESTS + RESPONSES, ids=lambda message: type(message).__name__
+)
 def test_a_message_survives_a_round_trip_and_unknown_fields_are_ignored(message):
-    envelope = Envelope(A, B, 1, message)
+    envelope = Envelope(NODE_A, NODE_B, 1, message)
     fields = json.loads(encode(envelope))
     fields["message"]["added_later"] = 1
     assert decode(json.dumps(fields).encode(), type(message)) == envelope
@@ -120,21 +139,22 @@ def test_a_message_survives_a_round_trip_and_unknown_fields_are_ignored(message)
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.sampled_from(REQUESTS + RESPONSES), JSON_VALUES)
 def test_every_accepted_message_can_be_forwarded(message, value):
-    for envelope in accepted_variants(Envelope(A, B, 1, message), [value]):
+    for envelope in accepted_variants(Envelope(NODE_A, NODE_B, 1, message), [value]):
         assert decode(encode(envelope), type(message)) == envelope
 
 
+# The normal suite tries only every `step`th variant. The heavy suite tries them all.
 @pytest.mark.parametrize("step", [19, pytest.param(1, marks=pytest.mark.heavy)])
-@pytest.mark.parametrize("message", REQUESTS, ids=lambda each: type(each).__name__)
+@pytest.mark.parametrize("message", REQUESTS, ids=lambda message: type(message).__name__)
 def test_a_fuzzed_request_does_not_break_replication(message, step):
-    variants = accepted_variants(Envelope(B, A, 1, message))
+    variants = accepted_variants(Envelope(NODE_B, NODE_A, 1, message))
     contents = [variant.message for variant in variants if variant.message is not None]
     assert contents
     for content in contents[::step]:
         with simulated_network(seed=1) as network:
             node = network.start("h1:1")
             node.increment("own", 5)
-            response = node.rpc.dispatch(Envelope(B, node.id, 1, content))
+            response = node.rpc.dispatch(Envelope(NODE_B, node.id, 1, content))
             assert decode(encode(response), type(response.message)) == response
             peer = network.start("h2:1", ["h1:1"])
             network.wait_until(network.counts_agree)
@@ -143,7 +163,7 @@ def test_a_fuzzed_request_does_not_break_replication(message, step):
 
 @pytest.mark.parametrize("step", [9, pytest.param(1, marks=pytest.mark.heavy)])
 def test_every_merged_change_is_accepted_by_peers(step):
-    """Otherwise one malformed change would block replication between them forever."""
+    """A change that one node merges but its peers reject would block replication forever."""
     changes = as_json([*PAGE.cancellations, *PAGE.deltas])
     variants = itertools.chain.from_iterable(map(vary, changes))
     for variant in itertools.islice(variants, 0, None, step):

@@ -1,4 +1,4 @@
-"""Recorded and misdirected requests are harmless."""
+"""Replayed and misdirected requests are harmless."""
 
 from types import SimpleNamespace
 
@@ -13,6 +13,7 @@ REQUEST = HandoffRequest({})
 
 @pytest.fixture
 def calls():
+    """The `Caller` of each request that reached the server's handler."""
     return []
 
 
@@ -33,7 +34,7 @@ def client(server):
 
 
 def test_the_latest_request_is_a_retry_and_older_ones_are_dropped(server, calls):
-    for number in (5, 5, 4, 6, 5):
+    for number in (5, 5, 4, 6, 5):  # new, retried, outdated, new, outdated
         server.dispatch(Envelope("client", "server", number, REQUEST))
     assert [caller.is_retry for caller in calls] == [False, True, False]
 

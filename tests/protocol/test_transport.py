@@ -16,8 +16,8 @@ from counter.protocol.transport import Transport
 from tests.helpers import DEADLINE_S, UNREACHABLE, Client, wait_until
 
 HELLO = Envelope("aaaaaaaa-0000-8000", "", 1, HelloRequest())
-ONCE = RetryPolicy(BackoffRetry(total=0), DEADLINE_S, DEADLINE_S)
-PROBLEM = b"Content-Type: application/problem+json\r\nContent-Length: 0\r\n\r\n"
+NO_RETRIES = RetryPolicy(BackoffRetry(total=0), DEADLINE_S, DEADLINE_S)
+PROBLEM_HEADERS = b"Content-Type: application/problem+json\r\nContent-Length: 0\r\n\r\n"
 
 
 @contextlib.contextmanager
@@ -39,15 +39,16 @@ def serve(respond):
 
 @pytest.fixture
 def transport():
-    transport = Transport(Signer([], "counter"), None, 1, server_name=lambda _: "")
+    transport = Transport(Signer([], "counter"), tls=None, port=1, server_name=lambda _: "")
     with contextlib.closing(transport):
         yield transport
 
 
 def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_node, monkeypatch):
-    pushes, delays = [], []
+    pushes = []
+    delays = []
     dropped_responses = 4
-    pause = Channel.pause
+    real_pause = Channel.pause
 
     def drop_first_push_responses(request, body):
         with Client(receiver.address) as client:
@@ -60,23 +61,22 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
         request.wfile.write(f"{head}\r\n\r\n".encode() + response.content)
 
     def record_pause(channel, seconds):
-        if (
-            1 <= len(pushes) <= dropped_responses
-        ):  # other requests are retried once the proxy has stopped
+        # Ignore the retries of other requests, which begin once the proxy has stopped.
+        if 1 <= len(pushes) <= dropped_responses:
             delays.append(seconds)
-        pause(channel, seconds)
+        real_pause(channel, seconds)
 
     monkeypatch.setattr(Channel, "pause", record_pause)
     with serve(drop_first_push_responses) as proxy:
         # The receiver cannot dial the sender, so only a push can deliver the increment.
-        quiet = {"heartbeat_interval": 99, "peer_timeout": 999}
-        receiver = start_node(advertise=proxy, **quiet)
+        slow_heartbeats = {"heartbeat_interval": 99, "peer_timeout": 999}
+        receiver = start_node(advertise=proxy, **slow_heartbeats)
         sender = start_node(
             peers=(proxy,),
             advertise=UNREACHABLE,
             retry_backoff=0.02,
             retry_backoff_max=0.1,
-            **quiet,
+            **slow_heartbeats,
         )
         wait_until(lambda: sender.get("/readyz").ok)
         assert sender.post("/increment?acks=2").json()["acks"] == 2
@@ -89,13 +89,13 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
 
 def test_a_refused_probe_means_down_and_is_not_a_failed_message(transport):
     with pytest.raises(PeerDown):
-        transport.send(UNREACHABLE, HELLO, ONCE)
+        transport.send(UNREACHABLE, HELLO, NO_RETRIES)
     assert transport.traffic.totals()["messages_failed"] == 0
 
 
 def test_an_impossible_host_name_is_an_ordinary_failure(transport):
     with pytest.raises(PeerError):
-        transport.send("..:1", HELLO, ONCE)
+        transport.send("..:1", HELLO, NO_RETRIES)
 
 
 @pytest.mark.parametrize(
@@ -105,15 +105,15 @@ def test_an_impossible_host_name_is_an_ordinary_failure(transport):
         (b"200 OK\r\nContent-Length: 2\r\n\r\n{}", PeerError, "invalid signature"),
         (b"302 Found\r\nLocation: /\r\n\r\n", PeerError, "status 302"),
         (b"404 Not Found\r\n\r\n", PeerError, "status 404"),
-        (b"503 Unavailable\r\n" + PROBLEM, PeerError, "status 503"),
-        (b"401 Unauthorized\r\n" + PROBLEM, PeerRejected, "status 401"),
-        (b"404 Not Found\r\n" + PROBLEM, PeerRejected, "version 2.0"),
+        (b"503 Unavailable\r\n" + PROBLEM_HEADERS, PeerError, "status 503"),
+        (b"401 Unauthorized\r\n" + PROBLEM_HEADERS, PeerRejected, "status 401"),
+        (b"404 Not Found\r\n" + PROBLEM_HEADERS, PeerRejected, "version 2.0"),
     ],
 )
 def test_a_bad_response_is_classified(transport, response, expected, text):
     with serve(lambda request, _: request.wfile.write(b"HTTP/1.1 " + response)) as address:
         with pytest.raises(PeerError, match=text) as caught:
-            transport.send(address, HELLO, ONCE)
+            transport.send(address, HELLO, NO_RETRIES)
     assert caught.type is expected
 
 
@@ -136,7 +136,7 @@ def test_the_deadline_and_shutdown_interrupt_a_hung_request_and_its_retries(tran
 def test_a_connection_is_reused_and_closed_when_idle(transport, node, monkeypatch):
     monkeypatch.setattr("counter.protocol.transport.IDLE_TIMEOUT_S", 0)
     for _ in range(3):
-        transport.send(node.address, HELLO, ONCE)
+        transport.send(node.address, HELLO, NO_RETRIES)
     assert len(node.internals.server.connections) == 1
     transport.sweep()
     wait_until(lambda: len(node.internals.server.connections) == 0)

@@ -1,6 +1,8 @@
 """Command-line options and secret files."""
 
 import os
+import stat
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,12 +10,16 @@ from counter.runtime.addresses import parse_address
 from counter.runtime.config import Config, parse_arguments
 from counter.runtime.credentials import read_private_file, read_secret_file
 
+# User ids.
+ROOT = 0
+USER = 1000
+
 
 def test_all_options_have_defaults_and_help():
     assert parse_arguments([]) == Config()
-    with pytest.raises(SystemExit) as exit:
+    with pytest.raises(SystemExit) as caught:
         parse_arguments(["--help"])
-    assert exit.value.code == 0
+    assert caught.value.code == 0
 
 
 def test_some_options_can_be_repeated():
@@ -25,12 +31,13 @@ def test_some_options_can_be_repeated():
 
 
 def test_empty_file_name_does_not_disable_tokens(capsys):
-    """It usually comes from an unset shell variable."""
+    """An empty argument usually comes from an unset shell variable."""
     with pytest.raises(SystemExit):
         parse_arguments(["--token-file", ""])
     assert "--token-file: must not be empty" in capsys.readouterr().err
 
 
+# Columns: option, value, expected part of the error message.
 INVALID_OPTIONS = """
 --port 65536                  is not an integer from 0 to 65535
 --port 80.5                   is not an integer from 0 to 65535
@@ -57,9 +64,9 @@ INVALID_OPTIONS = """
 @pytest.mark.parametrize("row", INVALID_OPTIONS.strip().splitlines())
 def test_invalid_option_exits_with_one_line_and_status_2(capsys, row):
     option, value, message = row.split(maxsplit=2)
-    with pytest.raises(SystemExit) as exit:
+    with pytest.raises(SystemExit) as caught:
         parse_arguments([option, value])
-    assert exit.value.code == 2
+    assert caught.value.code == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert option in line
     assert message in line
@@ -86,29 +93,27 @@ def test_invalid_addresses_are_rejected(text):
 
 
 @pytest.mark.parametrize(
-    "mode, owner, user, flags, is_rejected",
+    "mode, owner, user, mount_flags, is_rejected",
     [
-        (0o600, 7, 7, 0, False),
-        (0o640, 7, 7, 0, True),
-        (0o604, 7, 7, 0, True),
-        (0o644, 7, 0, 0, True),  # root could change the file, too
-        (0o444, 0, 7, 0, False),  # Kubernetes
-        (0o444, 0, 0, os.ST_RDONLY, False),  # Docker, in a container that runs as root
+        (0o600, USER, USER, 0, False),
+        (0o640, USER, USER, 0, True),
+        (0o604, USER, USER, 0, True),
+        (0o644, USER, ROOT, 0, True),  # Root can change the permissions of any file.
+        (0o444, ROOT, USER, 0, False),  # a Kubernetes secret
+        (0o444, ROOT, ROOT, os.ST_RDONLY, False),  # a Docker secret in a container run as root
     ],
 )
 def test_loose_permissions_are_rejected_if_fixable(
-    monkeypatch, tmp_path, mode, owner, user, flags, is_rejected
+    monkeypatch, tmp_path, mode, owner, user, mount_flags, is_rejected
 ):
     path = tmp_path / "secret"
     path.write_text("secret")
-    fields = [*os.stat(path)]
-    fields[0] = mode
-    fields[4] = owner
-    file_system = [*os.statvfs(path)]
-    file_system[8] = flags
+    stat_fields = list(os.stat(path))
+    stat_fields[stat.ST_MODE] = mode
+    stat_fields[stat.ST_UID] = owner
     monkeypatch.setattr(os, "geteuid", lambda: user)
-    monkeypatch.setattr(os, "fstat", lambda _: os.stat_result(fields))
-    monkeypatch.setattr(os, "fstatvfs", lambda _: os.statvfs_result(file_system))
+    monkeypatch.setattr(os, "fstat", lambda _: os.stat_result(stat_fields))
+    monkeypatch.setattr(os, "fstatvfs", lambda _: SimpleNamespace(f_flag=mount_flags))
     if is_rejected:
         with pytest.raises(ValueError, match="accessible to other users"):
             read_private_file(str(path))

@@ -24,7 +24,7 @@ def test_text_timestamps_are_utc():
 
 
 def test_control_characters_are_escaped():
-    """Otherwise clients and peers could forge log lines."""
+    """Unescaped line breaks would let clients and peers forge log lines."""
     line = TextFormatter().format(make_record("path=%s", "/\r\n2023\u2028\x1b[1m"))
     assert line.endswith(r"path=/\r\n2023\u2028\x1b[1m")
 

@@ -11,6 +11,7 @@ import pytest
 from counter.runtime import portability, process
 from tests.helpers import DEADLINE_S, PROGRAM, write_private
 
+# A sitecustomize module that removes the parts of the standard library that Windows lacks.
 HIDE_POSIX = """
 import os, select, signal, socket, sys
 sys.modules.update(fcntl=None, resource=None)
@@ -18,6 +19,7 @@ del os.statvfs, os.fstatvfs, os.geteuid, select.poll, socket.AF_UNIX
 del signal.pthread_sigmask, signal.sigwait, signal.SIGHUP
 """
 
+# Each of these snippets injects a fault into a node before its main() runs.
 CRASH_A_THREAD = """
 def crash(self):
     raise MemoryError
@@ -35,7 +37,8 @@ def send_a_write(self):
     with socket.create_connection(self.server_address) as client:
         client.sendall(b"POST /increment HTTP/1.0\\r\\n\\r\\n")
     Server.service_actions = original
-original, Server.service_actions = Server.service_actions, send_a_write
+original = Server.service_actions
+Server.service_actions = send_a_write
 """
 RUN_OUT_OF_THREADS = "threading.stack_size(2**60)"
 

@@ -9,7 +9,7 @@ from counter.runtime.waiters import Waiters
 from tests.helpers import DEADLINE_S, wait_until
 
 
-def test_only_a_wait_whose_condition_has_become_true_ends():
+def test_notify_wakes_only_the_waiters_whose_condition_is_true():
     waiters = Waiters()
     arrived = set()
     with ThreadPoolExecutor() as pool:

@@ -7,7 +7,10 @@ from tests.simulation.scheduler import Process, Scheduler
 
 
 class Harness(Scheduler):
-    """Two workers whose tasks take ten seconds."""
+    """A pool of two workers whose tasks take ten seconds.
+
+    `started` lists (key, start time in seconds) for each task.
+    """
 
     def start(self):
         self.started = []
@@ -53,7 +56,7 @@ def test_a_slow_key_occupies_only_one_worker(harness):
 @pytest.mark.parametrize("timeout_s, expected_s", [(5, 5), (50, 20)])
 def test_run_all_waits_for_the_tasks_or_the_timeout(harness, timeout_s, expected_s):
     def run_all():
-        harness.pool.run_all("abc", timeout_s)
+        harness.pool.run_all(["a", "b", "c"], timeout_s)
         returned_at.append(round(harness.now))
 
     returned_at = []
