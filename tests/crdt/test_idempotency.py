@@ -13,7 +13,10 @@ from tests.helpers import ALL, NOW, list_values, send_changes
 
 
 def session_key(number):
-    """Return a key whose home is the second store of a pair, which has the larger dots."""
+    """Return the key of a session's request. Its home is the second store of `create_pair()`.
+
+    That store has the larger dots, so it would lose a conflict over an ordinary key.
+    """
     return SessionKey(f"{'a' * 32}/{SECOND_REPLICA}", number)
 
 
@@ -46,7 +49,7 @@ def test_different_requests_accepted_under_one_key_both_count():
         assert list_values(node) == {"orders": 1, "revenue": 50}
 
 
-def test_key_keeps_the_window_of_the_node_that_counted_it():
+def test_key_keeps_the_idempotency_window_of_the_node_that_counted_it():
     store, peer = CounterStore(key_window_s=10), CounterStore(key_window_s=HOUR)
     for now in (NOW, NOW + 20):
         store.increment("a", 1, now, "key")
@@ -81,7 +84,7 @@ def test_full_table_rejects_keys_until_old_ones_expire():
 def test_record_expires_after_two_windows_once_all_peers_have_it(key):
     for store in create_pair():
         store.increment("a", 1, NOW, key)
-        store.expire(NOW + 2 * HOUR + 1, {})
+        store.expire(NOW + 2 * HOUR + 1, acked={})
         store.expire(NOW + 2 * HOUR - 1, store.vector())
         assert store.increment("a", 1, NOW, key).is_replay
         store.expire(NOW + 2 * HOUR + 1, store.vector())
@@ -139,13 +142,19 @@ def test_home_cancels_what_a_session_also_counted_elsewhere(requests):
     assert joiner.sizes()["cancellations"] == 1
 
 
+def cancellation_digest(store):
+    _, digest = store.cancellation_log()
+    return digest
+
+
 def test_cancellations_expire_with_their_windows_and_positions_stay_valid():
     store, peer = create_pair()
     for node in (store, peer):
         node.increment("w@1s:1", 1, NOW, "windowed")
         node.increment_many({"w@1s:1": 1, "a": 1}, NOW, "mixed")
     sync(store, peer)
-    [_], position = store.cancellations_after(0, limit=1)
+    first_page, position = store.cancellations_after(0, limit=1)
+    assert len(first_page) == 1
     rest = store.cancellations_after(position, ALL)
 
     store.expire(NOW + 3 * HOUR, store.vector())
@@ -153,13 +162,13 @@ def test_cancellations_expire_with_their_windows_and_positions_stay_valid():
     joiner = CounterStore()
     send_changes(store, joiner)
     assert joiner.values() == {"a": 1}
-    digests = [node.cancellation_log()[1] for node in (joiner, store, peer)]
-    assert digests[0] == digests[1] != digests[2]
+    assert cancellation_digest(joiner) == cancellation_digest(store)
+    assert cancellation_digest(peer) != cancellation_digest(store)  # The peer has not run expiry.
 
 
 def test_one_key_for_events_in_different_windows_is_not_a_retry():
     store, other = CounterStore(), CounterStore()
-    store.increment("v@1h", 1, NOW, "key", at=NOW - 7200)
+    store.increment("v@1h", 1, NOW, "key", at=NOW - 2 * HOUR)
     with pytest.raises(KeyReused):
         store.increment("v@1h", 1, NOW, "key", at=NOW)
     other.increment("v@1h", 1, NOW, "key", at=NOW)

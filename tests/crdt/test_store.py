@@ -30,6 +30,11 @@ def sync(one, other):
     send_changes(other, one)
 
 
+def make_empty_delta(replica, through):
+    """Return a delta that advances a replica to sequence `through` and changes no counter."""
+    return Delta(replica, 0, page_end=through, through=through, entries={}, records=[], resets={})
+
+
 # Windows and limits
 
 
@@ -37,20 +42,20 @@ def test_window_is_removed_a_minute_after_it_expires():
     store = CounterStore()
     start = 1000 * HOUR
     store.increment("w@1h:2", 1, start)
-    store.expire(start + 3 * HOUR + 59, {})
+    store.expire(start + 3 * HOUR + 59, acked={})
     assert store.value("w@1h:2", start) == 1
-    store.expire(start + 3 * HOUR + 60, {})
+    store.expire(start + 3 * HOUR + 60, acked={})
     assert store.value("w@1h:2", start) == 0
     assert store.list_by_name("", "", 10, start) == ({}, None)
 
 
 def test_wrong_horizon_has_no_lasting_effect():
     store, peer = create_pair()
-    store.expire(NOW + 1000 * HOUR, {})
+    store.expire(NOW + 1000 * HOUR, acked={})
     for node in (store, peer):
         node.increment("w@1h", 1, NOW)
     sync(store, peer)
-    store.expire(NOW, {})
+    store.expire(NOW, acked={})
     assert store.value("w@1h", NOW) == 2
 
 
@@ -60,7 +65,7 @@ def test_invalid_series_is_rejected(name):
         CounterStore().increment(name, 1, NOW)
 
 
-def test_series_frees_its_place_when_its_window_ends():
+def test_series_stops_counting_towards_the_limit_when_its_window_ends():
     store = CounterStore(max_counters=1)
     store.increment("old@10s", 1, NOW)
     with pytest.raises(TooManyCounters):
@@ -130,7 +135,8 @@ def test_only_one_value_of_concurrent_resets_counts(first, second, winner, key):
 def test_resets_do_not_grow_with_the_number_of_restarts():
     store = CounterStore()
     for _ in range(20):
-        previous, store = store, CounterStore()
+        previous = store
+        store = CounterStore()
         send_changes(previous, store)
         store.expire(NOW, acked=store.vector())
         assert store.increment("quota", 1, NOW).values == {"quota": 1}
@@ -178,7 +184,7 @@ def test_snapshot_skips_sequences_outside_its_range():
 
 
 def test_page_older_than_its_predecessors_is_rejected():
-    """A counter that changed in between would be missing from every page."""
+    """Mixing pages of two snapshots would skip a counter that changed between the snapshots."""
     store, _ = create_pair()
     store.increment_many({f"c{number}": 1 for number in range(10)}, NOW)
     older = store.snapshot({FIRST_REPLICA: 0})
@@ -191,10 +197,10 @@ def test_page_older_than_its_predecessors_is_rejected():
 
 
 def test_peer_cannot_write_to_our_replica():
-    """This forgery would push our next sequence beyond what peers and files accept."""
+    """A forged delta could push our next sequence number beyond what peers and files accept."""
     store, peer = create_pair()
     store.increment("a", 1, NOW)
-    assert not store.merge(Delta(FIRST_REPLICA, 0, MAX_SEQUENCE, MAX_SEQUENCE, {}, [], {}))
+    assert not store.merge(make_empty_delta(FIRST_REPLICA, through=MAX_SEQUENCE))
     store.increment("a", 1, NOW)
     send_changes(store, peer)
     assert peer.values() == {"a": 2}
@@ -204,7 +210,7 @@ def test_peer_cannot_write_to_our_replica():
 
 
 @pytest.fixture
-def heir():
+def successor():
     """A store that has adopted the replica of a stopped peer."""
     store, peer = create_pair()
     store.increment("a", 1, NOW)
@@ -216,16 +222,16 @@ def heir():
     return peer
 
 
-def test_node_keeps_an_adopted_replica_for_its_first_write(heir):
-    assert heir.release_replicas() == {}
-    assert heir.increment("a", 1, NOW).dot == (FIRST_REPLICA, 2)
+def test_node_keeps_an_adopted_replica_for_its_first_write(successor):
+    assert successor.release_replicas() == {}
+    assert successor.increment("a", 1, NOW).dot == (FIRST_REPLICA, 2)
 
 
-def test_node_with_a_replica_passes_an_adopted_one_on_once(heir):
+def test_node_with_a_replica_passes_an_adopted_one_on_once(successor):
     busy, joiner = CounterStore(), CounterStore()
     busy.increment("b", 1, NOW)
-    heir.stop()
-    for giver, taker in ((heir, busy), (busy, joiner)):
+    successor.stop()
+    for giver, taker in ((successor, busy), (busy, joiner)):
         send_changes(giver, taker)
         taker.adopt_replicas(giver.release_replicas())
         assert giver.release_replicas() == {}
@@ -235,7 +241,7 @@ def test_node_with_a_replica_passes_an_adopted_one_on_once(heir):
 @pytest.mark.parametrize("through", [0, MAX_SEQUENCE])
 def test_replica_that_cannot_be_continued_is_not_adopted(through):
     store, _ = create_pair()
-    store.merge(Delta(SECOND_REPLICA, 0, through, through, {}, [], {}))
+    store.merge(make_empty_delta(SECOND_REPLICA, through))
     store.adopt_replicas({SECOND_REPLICA: through})
     assert store.increment("a", 1, NOW).dot == (FIRST_REPLICA, 1)
     assert store.release_replicas() == {}
@@ -278,14 +284,15 @@ def test_heartbeats_can_read_the_summary_during_a_merge():
     store, peer = create_pair()
     peer.increment("a", 1, NOW)
     seen = []
-    # Subscribers run inside the merge, so this would deadlock if it needed the lock.
+    # Subscribers run inside the merge, so these reads would deadlock if they took the lock.
     store.subscribe(lambda: seen.append((store.vector(), store.cancellation_log())))
     send_changes(peer, store)
     assert seen == [(peer.vector(), peer.cancellation_log())]
 
 
-def test_unsubscribe():
-    store, callback = CounterStore(), Mock()
+def test_unsubscribed_callback_is_not_called():
+    store = CounterStore()
+    callback = Mock()
     store.subscribe(callback, "a")
     store.unsubscribe(callback, "a")
     store.increment("a", 1, NOW)
@@ -295,12 +302,12 @@ def test_unsubscribe():
 def test_concurrent_writers_lose_nothing_and_batches_replicate_atomically():
     store, peer = create_pair()
 
-    def count():
+    def write_repeatedly():
         for _ in range(2000):
             store.increment("a", 1, NOW)
             store.increment_many({"b": 1, "c": 1}, NOW)
 
-    threads = [threading.Thread(target=count) for _ in range(3)]
+    threads = [threading.Thread(target=write_repeatedly) for _ in range(3)]
     for thread in threads:
         thread.start()
     while any(thread.is_alive() for thread in threads):
@@ -326,7 +333,8 @@ def test_the_largest_counters_never_show_part_of_a_batch(monkeypatch):
 
 
 def test_abandoning_a_replica_wakes_the_subscribers_of_its_counters():
-    store, woken = CounterStore(), []
+    store = CounterStore()
+    woken = []
     store.increment("visits", 1, NOW)
     store.subscribe(lambda: woken.append("visits"), "visits")
     store.abandon_replica()
