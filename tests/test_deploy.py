@@ -27,14 +27,14 @@ def run(*command, **options):
     """Run a program and return its output. Outside CI, skip the test if it is missing."""
     if not os.environ.get("CI") and shutil.which(command[0]) is None:
         pytest.skip(f"{command[0]} is not installed")
-    done = subprocess.run(
+    result = subprocess.run(
         [str(part) for part in command], capture_output=True, text=True, timeout=60, **options
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
-def read(name):
+def read_yaml(name):
     return yaml.safe_load((DEPLOY / name).read_text())
 
 
@@ -45,13 +45,15 @@ def read_pod_options(overlay):
     """Return the options in base/nodes.yaml, and those that the overlays add to them."""
     if overlay == "base":
         documents = yaml.safe_load_all((DEPLOY / "kubernetes/base/nodes.yaml").read_text())
-        pods = next(document for document in documents if document["kind"] == "StatefulSet")
-        return pods["spec"]["template"]["spec"]["containers"][0]["args"]
-    layer = read(f"kubernetes/{overlay}/kustomization.yaml")
-    below = layer["resources"][0].removeprefix("../")
+        stateful_set = next(
+            document for document in documents if document["kind"] == "StatefulSet"
+        )
+        return stateful_set["spec"]["template"]["spec"]["containers"][0]["args"]
+    layer = read_yaml(f"kubernetes/{overlay}/kustomization.yaml")
+    parent_overlay = layer["resources"][0].removeprefix("../")
     changes = yaml.safe_load(layer["patches"][0]["patch"])
     added = [change["value"] for change in changes if change["path"].endswith("/args/-")]
-    return read_pod_options(below) + added
+    return read_pod_options(parent_overlay) + added
 
 
 def list_command_lines():
@@ -61,7 +63,7 @@ def list_command_lines():
     for overlay in OVERLAYS:
         lines[overlay] = read_pod_options(overlay)
     for name in ["compose.yaml", "compose.data.yaml", "compose.tls.yaml"]:
-        for service, fields in read(name)["services"].items():
+        for service, fields in read_yaml(name)["services"].items():
             lines[f"{name} {service}"] = fields["command"]
     return lines
 
@@ -73,7 +75,8 @@ def test_manifest_options_are_valid(name, options, tmp_path):
     config = parse_arguments(line.split())
     assert config.host == "::"
     assert config.peers
-    assert bool(config.data) == ("data" in name or name == "tls")
+    has_data_file = "data" in name or name == "tls"  # The tls overlay extends the data overlay.
+    assert bool(config.data) == has_data_file
     assert TLS_OPTIONS.issubset(re.findall("--[a-z-]+", line)) == ("tls" in name)
 
 
@@ -121,16 +124,17 @@ def read_instruction(name):
 
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory):
-    """Return the environment for programs that use the packages in the image."""
+    """Return the environment for search_path that use the packages in the image."""
     context = tmp_path_factory.mktemp("context")
     for line in (PROJECT / ".dockerignore").read_text().splitlines():
-        for path in PROJECT.glob(line.removeprefix("!")) if line.startswith("!") else ():
-            run("cp", "-r", path, context)
+        if line.startswith("!"):  # The file excludes everything, then lists what to include.
+            for path in PROJECT.glob(line.removeprefix("!")):
+                run("cp", "-r", path, context)
     packages = tmp_path_factory.mktemp("packages")
     options = ["--no-deps", "--no-build-isolation", "--target", packages]
     run(sys.executable, "-m", "pip", "install", *options, context)
-    programs = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    return {**os.environ, "PATH": programs, "PYTHONPATH": str(packages)}
+    search_path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    return {**os.environ, "PATH": search_path, "PYTHONPATH": str(packages)}
 
 
 @pytest.fixture
@@ -160,15 +164,15 @@ def start_container(environment, tmp_path):
 
 @pytest.mark.heavy
 def test_container_with_tls_is_healthy(start_container, environment, tmp_path):
-    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key"]
-    run("openssl", "req", "-x509", "-subj", "/CN=node1", *key, "-out", "crt", cwd=tmp_path)
+    new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key"]
+    run("openssl", "req", "-x509", "-subj", "/CN=node1", *new_key, "-out", "crt", cwd=tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as server:
         _, port = server.getsockname()
     _, pid = start_container("--port", str(port), "--tls-cert", "crt", "--tls-key", "key")
-    check = read_instruction("HEALTHCHECK").partition(" CMD ")[2]
+    _, _, check = read_instruction("HEALTHCHECK").partition(" CMD ")
     check = check.replace("/proc/1/", f"/proc/{pid}/").replace(" check ", " check --wait 60 ")
-    reply = run("sh", "-c", check, env=environment, cwd=tmp_path)
-    assert reply == '{"status": "ready", "alone": true}\n'
+    output = run("sh", "-c", check, env=environment, cwd=tmp_path)
+    assert output == '{"status": "ready", "alone": true}\n'
 
 
 @pytest.mark.heavy
@@ -207,13 +211,12 @@ FAULTS = {
 }
 
 
-def write_alert_test(alert, faults):
+def make_alert_test(alert, faults):
     """Return a promtool test in which `faults` trigger exactly this alert."""
     series = []
     for name, values in faults.items():
-        metric, _, labels = name.partition("{")
-        name = f'{metric}{{job="counter",{labels or "}"}'
-        series.append({"series": name, "values": values})
+        metric, _, labels = name.removesuffix("}").partition("{")
+        series.append({"series": f'{metric}{{job="counter",{labels}}}', "values": values})
     firing = {
         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
         "eval_time": "16m",
@@ -224,9 +227,9 @@ def write_alert_test(alert, faults):
 
 @pytest.mark.heavy
 def test_each_alert_fires_for_its_fault(tmp_path):
-    rules = read("alerts.yaml")["groups"][0]["rules"]
+    rules = read_yaml("alerts.yaml")["groups"][0]["rules"]
     assert [rule["alert"] for rule in rules] == list(FAULTS)
-    tests = [write_alert_test(alert, faults) for alert, faults in FAULTS.items()]
+    tests = [make_alert_test(alert, faults) for alert, faults in FAULTS.items()]
     path = tmp_path / "tests.yaml"
     path.write_text(json.dumps({"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": tests}))
     run("promtool", "test", "rules", path)

@@ -48,8 +48,8 @@ def test_a_refused_connection_means_dead_at_once_and_removed_after_a_day(table, 
     assert table.peers == {}
 
 
-def test_gossip_does_not_restart_the_day(table, peer):
-    """Otherwise daily restarts would keep a dead peer listed forever."""
+def test_gossip_does_not_postpone_the_removal_of_a_dead_peer(table, peer):
+    """If each new node restarted the timer, daily restarts would keep the peer listed forever."""
     table.record_failure(peer, sent_at=1, now=1, refused=True)
     newcomer = make_table(OTHER)
     newcomer.merge(table.members(now=REMOVE_AFTER_S - 9), now=0)
@@ -66,7 +66,7 @@ def test_a_peer_that_we_cannot_dial_stays_alive_while_it_reaches_us(table, peer)
     assert peer.state is State.DEAD
 
 
-def test_our_own_suspension_is_not_held_against_a_suspect(table, peer):
+def test_time_that_this_node_spent_suspended_does_not_count_against_a_suspect(table, peer):
     table.record_failure(peer, sent_at=1, now=1, refused=False)
     table.expire(now=1000, paused_s=998)
     assert peer.state is State.SUSPECT
@@ -93,7 +93,7 @@ def test_a_node_refutes_a_suspicion_about_itself(table):
     assert table.own == replace(OWN, incarnation=8)
 
 
-def test_a_suspicion_that_cannot_be_outbid_makes_a_node_change_its_id(table):
+def test_a_suspicion_at_the_maximum_incarnation_makes_a_node_change_its_id(table):
     table.merge([replace(OWN, incarnation=MAX_INCARNATION, state=State.SUSPECT)], now=1)
     assert table.own.id != OWN.id
     assert table.own.state is State.ALIVE

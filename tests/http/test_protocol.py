@@ -18,7 +18,7 @@ POST = b"POST /increment/visits?amount=2 HTTP/1.1\r\nHost: localhost:8080\r\nAcc
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
 
 # Valid input and the requests in it, as (method, target, body).
-GOOD = [
+VALID_INPUTS = [
     (POST + b"\r\n", [("POST", "/increment/visits?amount=2", b"")]),
     (
         POST + b"Content-Length: 5\r\n\r\nhello\r\n",
@@ -38,7 +38,7 @@ GOOD = [
 ]
 
 # Invalid input and the expected status.
-BAD = {
+INVALID_INPUTS = {
     b"GET / HTTP/1.1\r\n\r\n": 400,  # no Host
     GET + HOST + b"\r\n": 400,
     GET + b"Content-Length: 1, 1\r\n\r\n": 400,
@@ -66,7 +66,7 @@ BAD = {
     CHUNKED + b"5;a\0\r\n": 400,
     CHUNKED + b"5\r\nhello!\r\n": 400,
     CHUNKED + b"0\r\nA : b\r\n": 400,
-    CHUNKED + b"2711\r\n": 413,
+    CHUNKED + b"%x\r\n" % (MAX_BODY_BYTES + 1): 413,
     CHUNKED + b"1\r\na\r\n" * MAX_BODY_BYTES: 413,
     CHUNKED + b"1;" + b"a" * MAX_BODY_BYTES: 413,
     CHUNKED + b"0\r\n" + b"A: b\r\n" * MAX_BODY_BYTES: 413,
@@ -84,7 +84,7 @@ class FragmentedStream(io.BytesIO):
         return super().readinto(buffer[: self.step])
 
 
-def read(data, step):
+def parse_requests(data, step):
     """Return the requests in `data`, and the status of the first error or None."""
     rfile = io.BufferedReader(FragmentedStream(data, step))
     requests = []
@@ -100,19 +100,19 @@ def read(data, step):
     return requests, None
 
 
-@pytest.mark.parametrize("data, requests", GOOD)
+@pytest.mark.parametrize("data, requests", VALID_INPUTS)
 def test_parsing_is_independent_of_fragmentation(data, requests):
     for step in range(1, len(data) + 1):
-        assert read(data, step) == (requests, None)
+        assert parse_requests(data, step) == (requests, None)
 
 
-@pytest.mark.parametrize("data, status", BAD.items())
+@pytest.mark.parametrize("data, status", INVALID_INPUTS.items())
 def test_ambiguous_requests_are_rejected_however_they_arrive(data, status):
     steps = [1, 7, len(data)]
     if len(data) > 1000:
         steps = [1000, len(data)]
     for step in steps:
-        assert read(data, step) == ([], status)
+        assert parse_requests(data, step) == ([], status)
 
 
 @pytest.mark.parametrize("filler", [b" ", b"a", b"/", b"a:\r\n", b" x", b"?", b"/ HTTP/1"])
@@ -124,12 +124,12 @@ def test_patterns_do_not_backtrack_catastrophically(monkeypatch, start, filler):
     monkeypatch.setattr(protocol, "MAX_HEAD_BYTES", size)
     head = start + filler * ((size - 100) // len(filler))
     for end in (b"", b"\1\r\n\r\n", b"\r\n\r\n"):
-        read(head + end, size)
+        parse_requests(head + end, size)
 
 
 # Differential fuzzing against h11.
 
-LINES = b"""Content-Length: 5
+MUTATION_LINES = b"""Content-Length: 5
 Content-Length: +5
 Transfer-Encoding: chunked
 Transfer-Encoding : chunked
@@ -141,22 +141,36 @@ Expect: 100-continue
 5
 5;a=b
 """
-PLAIN = [data for data, _ in GOOD if data.isascii()]
-PIECES = [line + b"\r\n" for line in LINES.splitlines()]
-PIECES += [b"\r\n", b"\n", b"\r", b" ", b"\t", b":", b";", b"\0", b"0", b"5", b"?", b"//", b""]
-PIECES += [b"0\r\n\r\n", b"\r\n\r\n", b"GET ", b" HTTP/1.1", b"HTTP/1.0"]
+ASCII_INPUTS = [data for data, _ in VALID_INPUTS if data.isascii()]
+MUTATION_PIECES = [line + b"\r\n" for line in MUTATION_LINES.splitlines()]
+MUTATION_PIECES += [
+    b"\r\n",
+    b"\n",
+    b"\r",
+    b" ",
+    b"\t",
+    b":",
+    b";",
+    b"\0",
+    b"0",
+    b"5",
+    b"?",
+    b"//",
+    b"",
+]
+MUTATION_PIECES += [b"0\r\n\r\n", b"\r\n\r\n", b"GET ", b" HTTP/1.1", b"HTTP/1.0"]
 
 
-def mutate(rng):
+def make_mutated_input(rng):
     """Return a few pipelined requests with up to three random mutations."""
     data = b""
     for _ in range(rng.choice([1, 1, 2, 3])):
-        data += rng.choice(PLAIN)
+        data += rng.choice(ASCII_INPUTS)
     for _ in range(rng.randrange(1, 4)):
         start = rng.randrange(len(data) + 1)
         end = start + rng.choice([0, 1, rng.randrange(20)])
         random_byte = bytes([rng.randrange(256)])
-        data = data[:start] + rng.choice([*PIECES, random_byte]) + data[end:]
+        data = data[:start] + rng.choice([*MUTATION_PIECES, random_byte]) + data[end:]
     return data
 
 
@@ -165,7 +179,7 @@ def read_with_h11(data):
     requests = []
     while True:
         data = re.sub(rb"\A(\r\n)+", b"", data)  # h11 rejects empty lines before a request
-        connection = h11.Connection(h11.SERVER)  # a new one, as HTTP/1.0 ends after a request
+        connection = h11.Connection(h11.SERVER)  # HTTP/1.0 allows one request per connection.
         connection.receive_data(data)
         body = b""
         try:
@@ -185,38 +199,38 @@ def read_with_h11(data):
         data, _ = connection.trailing_data
 
 
-# Deliberate differences.
-DIFFERENCES = [
+# Patterns of input on which this server deliberately differs from h11.
+KNOWN_DIFFERENCES = [
     # This server rejects, and h11 accepts:
     rb"(?<!\r)\n|\r(?!\n)",  # LF without CR, and the other way round
     rb"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]",  # control characters
     rb"HTTP/(?!1\.[01]\r)",  # other versions
     rb"\r\n[\t ]",  # obsolete line folding
-    rb"content-length:.*\r\n(.+\r\n)*(content-length|transfer-encoding):",  # two sizes
+    rb"content-length:.*\r\n(.+\r\n)*(content-length|transfer-encoding):",  # two body lengths
     rb"transfer-encoding:.*\r\n(.+\r\n)*content-length:",
     rb"HTTP/1\.0\r\n(.+\r\n)*transfer-encoding:",
     rb"[0-9a-f][\t ]+\r\n",  # blanks after the size of a chunk
     rb"expect:(?! 100-continue\r)",  # other expectations
     # h11 rejects, and this server accepts:
     rb"[\x80-\xff]",  # UTF-8 in a path
-    rb"\r\n0\r\n(.+\r\n)*(content-length|transfer-encoding):",  # a size after the body
+    rb"\r\n0\r\n(.+\r\n)*(content-length|transfer-encoding):",  # a body length in a trailer
 ]
-DIFFERENCE = re.compile(b"|".join(DIFFERENCES), re.IGNORECASE)
+KNOWN_DIFFERENCE = re.compile(b"|".join(KNOWN_DIFFERENCES), re.IGNORECASE)
 
 
 # The heavy tests compare 200,000 requests, in parts that can run at the same time.
-PARTS = [pytest.param(seed, 50_000, marks=pytest.mark.heavy) for seed in range(1, 5)]
+HEAVY_RUNS = [pytest.param(seed, 50_000, marks=pytest.mark.heavy) for seed in range(1, 5)]
 
 
-@pytest.mark.parametrize("seed, count", [(0, 500), *PARTS])
+@pytest.mark.parametrize("seed, count", [(0, 500), *HEAVY_RUNS])
 def test_parser_agrees_with_h11_on_mutated_requests(seed, count):
     rng = random.Random(seed)
     compared = 0
     for _ in range(count):
-        data = mutate(rng)
-        requests, _ = read(data, rng.choice([20, 10_000]))
+        data = make_mutated_input(rng)
+        requests, _ = parse_requests(data, rng.choice([20, 10_000]))
         expected = read_with_h11(data)
-        if DIFFERENCE.search(data):
+        if KNOWN_DIFFERENCE.search(data):
             common = min(len(requests), len(expected))
             assert requests[:common] == expected[:common], data
         else:

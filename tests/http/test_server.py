@@ -32,7 +32,7 @@ def echo(head, connection):
                 connection.reserve_stream()
                 return Response(200, idle_stream())
             case "/large":
-                return Response(200, bytes(2**25))
+                return Response(200, bytes(2**25))  # larger than the socket buffers
         return Response(200, head.path.encode() + connection.read_body(100))
     except HttpError as error:
         return error.to_response()
@@ -71,6 +71,11 @@ def read_status(client):
     return int(client.recv(9999).split()[1])
 
 
+def accepts_persistent_connection(send):
+    """Return whether the server has room to keep a new connection open after a request."""
+    return b"Connection: close" not in send(make_request("/")).recv(999)
+
+
 PARTIAL_REQUESTS = [
     b"G",
     b"GET / HTTP/1.1\r\nHo",
@@ -104,7 +109,11 @@ def test_blank_lines_between_pipelined_requests_are_ignored(send):
     assert responses.endswith(b"/b")
 
 
-@pytest.mark.parametrize("data", [make_request("/", "BREW"), b"a" * 70_000, b"\x16"], ids=len)
+@pytest.mark.parametrize(
+    "data",
+    [make_request("/", "BREW"), b"a" * 70_000, b"\x16"],
+    ids=["unknown-method", "oversized-line", "tls-handshake"],
+)
 def test_protocol_errors_are_problem_documents(send, data):
     assert b"application/problem+json" in read_all(send(data))
 
@@ -123,14 +132,14 @@ def test_longest_idle_connection_is_evicted(send):
 def test_slow_clients_cannot_lock_others_out(server, send, data):
     for _ in range(100):
         send(data)
-    wait_until(lambda: b"Connection: close" not in send(make_request("/")).recv(999))
+    wait_until(lambda: accepts_persistent_connection(send))
     assert read_status(send(make_request("/"))) == 200
 
 
 def test_streams_leave_room_for_other_requests(send):
     statuses = [read_status(send(make_request("/forever"))) for _ in range(10)]
     assert statuses == [200] * 9 + [503]
-    wait_until(lambda: b"Connection: close" not in send(make_request("/")).recv(999))
+    wait_until(lambda: accepts_persistent_connection(send))
 
 
 @pytest.mark.parametrize("data", PARTIAL_REQUESTS)
