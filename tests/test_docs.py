@@ -112,7 +112,9 @@ def test_curl_examples_match_real_responses(path, cluster):
 
 def test_data_file_examples_preserve_counts(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("signal.signal", lambda *_: None)  # main() installs handlers
+    # main() would change the signal handlers and the umask for all later tests.
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    monkeypatch.setattr("os.umask", lambda _: None)
     with run_node(data="counter.db") as node:
         node.post("/increment/visits?durable=true")
     subcommands_run = set()
