@@ -49,10 +49,12 @@ def probe(config: Config, path: str) -> str:
     scheme = "http"
     if config.tls_cert:
         scheme = "https"
-        session.cert = (config.tls_cert, config.tls_key)
-        # Restarting a node would not fix an expired certificate, so do not fail the probe for one.
+        # Restarting a node would not fix an expired certificate, so neither verify the node's
+        # certificate nor present it unless the node requires one.
         session.verify = False
         urllib3.disable_warnings()
+        if config.tls_client_auth:
+            session.cert = (config.tls_cert, config.tls_key)
     host = "127.0.0.1" if config.host in ("::", "0.0.0.0") else config.host
     url = f"{scheme}://{join_address(host, config.port)}{path}"
     try:

@@ -125,29 +125,34 @@ def test_fixing_the_permissions_of_a_renewed_key_triggers_a_reload(tls_options):
     assert certificates.have_changed()
 
 
-def run_check_with_tls(node, cert_path, key_path):
-    port = node.internals.server.port
-    run_check([f"--port={port}", "--wait=60", f"--tls-cert={cert_path}", f"--tls-key={key_path}"])
+def run_check_with(node, options):
+    """Run the `check` command with the options that the node was started with."""
+    arguments = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+    run_check([f"--port={node.internals.server.port}", "--wait=5", *arguments])
 
 
 def test_check_presents_a_certificate_and_accepts_an_unknown_ca(start_node, tls_options, capsys):
-    node = start_node(tls_client_auth="required", **tls_options)
-    run_check_with_tls(node, tls_options["tls_cert"], tls_options["tls_key"])
+    options = {**tls_options, "tls_client_auth": "required"}
+    run_check_with(start_node(**options), options)
     assert '"status": "ready"' in capsys.readouterr().out
 
 
-def test_check_accepts_an_expired_certificate_on_a_node_without_a_ca(start_node, folder, capsys):
+@pytest.mark.parametrize("has_ca", [False, True])
+def test_check_accepts_an_expired_certificate(start_node, folder, capsys, has_ca):
     """An expired certificate must not make an orchestrator restart the node."""
-    cert_path, key_path = str(folder / "expired.crt"), str(folder / "expired.key")
-    node = start_node(tls_cert=cert_path, tls_key=key_path)
+    ca_path = str(folder / "ca.crt")
+    options = {"tls_cert": str(folder / "expired.crt"), "tls_key": str(folder / "expired.key")}
+    if has_ca:
+        options["tls_ca"] = ca_path
+    node = start_node(**options)
 
     def has_expired():
         try:
-            node.get("/healthz", verify=str(folder / "ca.crt"), headers={"Connection": "close"})
+            node.get("/healthz", verify=ca_path, headers={"Connection": "close"})
         except requests.exceptions.SSLError as error:
             return "certificate has expired" in str(error)
         return False
 
     wait_until(has_expired)
-    run_check_with_tls(node, cert_path, key_path)
+    run_check_with(node, options)
     assert '"status": "ready"' in capsys.readouterr().out
