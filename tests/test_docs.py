@@ -170,8 +170,8 @@ def test_all_options_are_documented_with_their_defaults():
 
 def test_all_problem_types_are_documented():
     source = "".join(path.read_text() for path in ROOT.glob("counter/**/*.py"))
-    causes = set(re.findall(r'cause="([a-z-]+)"', source))
-    assert set(re.findall(r"`/problems/([a-z-]+)`", read("docs/api.md"))) == causes
+    problem_types = set(re.findall(r'problem_type="([a-z-]+)"', source))
+    assert set(re.findall(r"`/problems/([a-z-]+)`", read("docs/api.md"))) == problem_types
 
 
 def test_all_paths_are_documented():

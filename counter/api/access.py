@@ -47,7 +47,7 @@ def check_host(host: str, allowed: frozenset[str]) -> None:
     name = PORT_SUFFIX.sub("", host.lower())
     if allowed.isdisjoint(("*", name)) and not SAFE_HOST.fullmatch(name):
         detail = f"host name not allowed; start the node with --allow-host {name[:253]}"
-        raise HttpError(421, detail, cause="wrong-host")
+        raise HttpError(421, detail, problem_type="wrong-host")
 
 
 def check_origin(head: RequestHead, allowed_origins: Sequence[str]) -> Headers:
@@ -75,7 +75,7 @@ def check_origin(head: RequestHead, allowed_origins: Sequence[str]) -> Headers:
             f"cross-origin write to {head.headers.get('host')} rejected; allow the origin with"
             " --cors-origin, or make your proxy forward the Host header"
         )
-        raise HttpError(403, detail, cause="foreign-page")
+        raise HttpError(403, detail, problem_type="foreign-page")
     return ()
 
 

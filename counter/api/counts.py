@@ -47,7 +47,7 @@ def wait_for_increments(app: AppContext, dots: list[Dot], timeout_s: float) -> N
     """Wait until this node has applied the given increments. Raises HttpError on timeout."""
     if not app.waiters.wait(lambda: all(map(app.store.has_applied, dots)), timeout_s):
         detail = "this node has not received that increment within the timeout"
-        raise _timeout_error(app, detail, cause="not-arrived")
+        raise _timeout_error(app, detail, problem_type="not-arrived")
 
 
 def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int:
@@ -64,20 +64,20 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
     if outcome.dead:
         addresses = ", ".join(outcome.dead[:MAX_ADDRESSES_IN_ERROR])
         detail = f"peers are lost, such as {addresses}; fresh=active reads without them"
-        raise _timeout_error(app, detail, cause="peers-lost")
+        raise _timeout_error(app, detail, problem_type="peers-lost")
     if outcome.timed_out:
         addresses = ", ".join(outcome.timed_out[:MAX_ADDRESSES_IN_ERROR])
         raise _timeout_error(
-            app, f"peers did not respond in time, such as {addresses}", cause="peers-late"
+            app, f"peers did not respond in time, such as {addresses}", problem_type="peers-late"
         )
     return outcome.nodes
 
 
-def _timeout_error(app: AppContext, detail: str, cause: str) -> HttpError:
+def _timeout_error(app: AppContext, detail: str, problem_type: str) -> HttpError:
     """Return the error for a wait that timed out or was cut short by shutdown."""
     if app.waiters.is_closed:
         return stopping()
-    return HttpError(504, detail, cause=cause)
+    return HttpError(504, detail, problem_type=problem_type)
 
 
 def describe_counter(app: AppContext, name: str, last: int | None) -> dict[str, object]:

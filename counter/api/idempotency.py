@@ -48,4 +48,4 @@ def parse_key(header: str, grant: Grant, not_before: float) -> Key:
 
 def _too_old() -> HttpError:
     detail = "the time in this idempotency key is older than --idempotency-window"
-    return HttpError(400, detail, cause="key-too-old")
+    return HttpError(400, detail, problem_type="key-too-old")

@@ -79,7 +79,9 @@ def increment(request: Request) -> Response:
     except OutOfBounds as error:
         detail = "the new count would be below min or above max"
         headers = _retry_after(name, at, now)
-        raise HttpError(409, detail, headers, cause="out-of-bounds", count=error.value) from None
+        raise HttpError(
+            409, detail, headers, problem_type="out-of-bounds", count=error.value
+        ) from None
     return _acknowledge(app, result, wait)
 
 
@@ -131,25 +133,25 @@ def to_http_error(error: NotCounted) -> HttpError:
     match error:
         case KeyReused():
             detail = "this idempotency key was already used for a different request"
-            return HttpError(422, detail, cause="key-reused")
+            return HttpError(422, detail, problem_type="key-reused")
         case TooManyCounters():
             detail = "this node cannot create another counter (--max-counters)"
-            return HttpError(507, detail, cause="counters-full")
+            return HttpError(507, detail, problem_type="counters-full")
         case TooManyKeys():
             detail = "the idempotency table is full (--max-idempotency-keys)"
-            return HttpError(503, detail, (("Retry-After", "60"),), cause="keys-full")
+            return HttpError(503, detail, (("Retry-After", "60"),), problem_type="keys-full")
         case TooManyWindows():
             detail = "this node cannot create another time window (--max-windows)"
-            return HttpError(507, detail, cause="windows-full")
+            return HttpError(507, detail, problem_type="windows-full")
         case TooManyTombstones():
             detail = "this node cannot remember another deleted counter (--max-tombstones)"
-            return HttpError(507, detail, cause="tombstones-full")
+            return HttpError(507, detail, problem_type="tombstones-full")
         case StaleSession():
             detail = "this session has moved on to a higher request number"
-            return HttpError(409, detail, cause="session-stale")
+            return HttpError(409, detail, problem_type="session-stale")
         case Discarded():
             detail = "this node was restored from a snapshot and has discarded the write"
-            return HttpError(503, detail, cause="node-restored")
+            return HttpError(503, detail, problem_type="node-restored")
         case Stopped():
             return stopping()
     raise AssertionError(f"no HTTP status for {error!r}")

@@ -242,11 +242,11 @@ def parse_event_time(text: str, names: Iterable[str], now: float) -> float:
         raise HttpError(400, "at requires a windowed counter, such as NAME@1d")
     if at > now + MAX_CLOCK_LEAD_S:
         detail = f"at is {at - now:,.0f} s in the future; the maximum is {MAX_CLOCK_LEAD_S} s"
-        raise HttpError(400, detail, cause="time-in-future")
+        raise HttpError(400, detail, problem_type="time-in-future")
     for name in series:
         if at < 0 or expiry_time(resolve_name(name, at)) <= now:
             detail = f"{name} no longer retains the window at that time"
-            raise HttpError(400, detail, cause="window-expired")
+            raise HttpError(400, detail, problem_type="window-expired")
     return at
 
 

@@ -121,7 +121,7 @@ def _dispatch(
         raise overloaded()
     # A client names the node that it discovered, in case another one has taken its address.
     if "counter-node" in head.headers and head.headers["counter-node"] != app.membership.own.id:
-        raise HttpError(503, "a different node now has this address", cause="wrong-node")
+        raise HttpError(503, "a different node now has this address", problem_type="wrong-node")
 
     grant = FULL_ACCESS
     if app.config.token_file and path not in PATHS_WITHOUT_TOKEN and head.method != "OPTIONS":

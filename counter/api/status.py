@@ -93,7 +93,7 @@ def check_readiness(request: Request) -> Response:
     if app.readiness.is_joining:
         addresses = ", ".join(app.readiness.waiting_for)
         detail = f"this node is not ready: waiting for {addresses}; see its log for details"
-        raise HttpError(503, detail, cause="not-ready")
+        raise HttpError(503, detail, problem_type="not-ready")
     fields: dict[str, object] = {"status": "ready", "alone": not app.membership.known()}
     if app.writer is not None:
         fields["data"] = "ok" if app.writer.status().ok else "failing"

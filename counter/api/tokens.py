@@ -27,11 +27,11 @@ class Grant:
     def check_write(self, names: Iterable[str]) -> None:
         """Raise HttpError unless the client may change these counters."""
         if not self.may_write:
-            raise HttpError(403, "this token is read-only", cause="not-allowed")
+            raise HttpError(403, "this token is read-only", problem_type="not-allowed")
         for name in names:
             if not name.startswith(self.prefix):
                 detail = f"this token can only change counters that start with {self.prefix}"
-                raise HttpError(403, detail, cause="not-allowed")
+                raise HttpError(403, detail, problem_type="not-allowed")
 
     def scope_key(self, key: str) -> str:
         """Make an idempotency key private to this token.
@@ -88,7 +88,7 @@ class Tokens:
         if grant is None:
             detail = "a valid token is required: send Authorization: Bearer TOKEN"
             challenge = ("WWW-Authenticate", 'Bearer realm="counter"')
-            raise HttpError(401, detail, (challenge,), cause="token-missing")
+            raise HttpError(401, detail, (challenge,), problem_type="token-missing")
         return grant
 
 

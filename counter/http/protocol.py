@@ -74,7 +74,7 @@ class HttpError(Exception):
         status: The HTTP status code.
         detail: Tells a person what went wrong and what to send instead.
         headers: Extra response headers.
-        cause: A stable identifier for programs, sent as the type `/problems/CAUSE`.
+        problem_type: A stable identifier for programs, sent with the prefix `/problems/`.
         **extensions: Extra members of the document.
     """
 
@@ -83,20 +83,20 @@ class HttpError(Exception):
         status: int,
         detail: str,
         headers: Headers = (),
-        cause: str = "",
+        problem_type: str = "",
         **extensions: object,
     ) -> None:
         super().__init__(detail)
         self.status = status
         self.detail = detail
         self.headers = headers
-        self.cause = cause
+        self.problem_type = problem_type
         self.extensions = extensions
 
     def to_response(self) -> Response:
         """Return the response that reports this error."""
         problem = {
-            "type": f"/problems/{self.cause}" if self.cause else "about:blank",
+            "type": f"/problems/{self.problem_type}" if self.problem_type else "about:blank",
             "title": HTTPStatus(self.status).phrase,
             "status": self.status,
             "detail": self.detail,
@@ -108,12 +108,12 @@ class HttpError(Exception):
 
 def stopping() -> HttpError:
     """Return the error for a request that arrives during shutdown."""
-    return HttpError(503, "this node is shutting down; use another one", cause="stopping")
+    return HttpError(503, "this node is shutting down; use another one", problem_type="stopping")
 
 
 def overloaded(detail: str = "all connections are in use") -> HttpError:
     """Return the error for a request that exceeds the connection limit."""
-    return HttpError(503, detail, (("Retry-After", "1"),), cause="connections-full")
+    return HttpError(503, detail, (("Retry-After", "1"),), problem_type="connections-full")
 
 
 def read_head(request_line: bytes, rfile: BufferedIOBase) -> RequestHead:

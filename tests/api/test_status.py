@@ -49,12 +49,12 @@ def test_node_is_not_ready_while_its_seed_is_unreachable(start_node, monkeypatch
     node = start_node(peers=(UNREACHABLE,))
     # The age of this UUIDv7, which dates from 1970, cannot be judged without the cluster time.
     old_key_headers = {"Idempotency-Key": "00000000-0000-7000-8000-000000000000"}
-    for method, path, headers, cause in (
+    for method, path, headers, problem_type in (
         ("GET", "/readyz", {}, "not-ready"),
         ("GET", "/count?fresh=true", {}, "not-ready"),
         ("POST", "/increment", old_key_headers, "time-unknown"),
     ):
-        assert get_problem(node.request(method, path, headers=headers)) == (503, cause)
+        assert get_problem(node.request(method, path, headers=headers)) == (503, problem_type)
     assert UNREACHABLE in node.get("/readyz").json()["detail"]
     assert node.get("/healthz").ok
     assert node.post("/increment").ok

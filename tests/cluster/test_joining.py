@@ -93,7 +93,7 @@ def test_a_node_that_its_seeds_reject_stays_unready():
 def test_a_node_uses_its_own_clock_early_only_if_all_seeds_refuse(error, expected):
     joiner = Joiner(error=error)
     assert not joiner.is_ready()
-    assert joiner.readiness.has_heard_clocks is expected
+    assert joiner.readiness.has_compared_clocks is expected
 
 
 @pytest.mark.parametrize("listening", ["127.0.0.1:1", "[::1]:1"])

@@ -124,7 +124,7 @@ MUTATIONS = {
         CLOCKS, "self.is_known = 2 * agreeing > len(votes)", "self.is_known = True"
     ),
     "a node does not trust its clock before it has tried its seeds": Mutation(
-        JOINING, "self.has_heard_clocks = not seeds.names", "self.has_heard_clocks = True"
+        JOINING, "self.has_compared_clocks = not seeds.names", "self.has_compared_clocks = True"
     ),
     "expiry does not follow a clock jump": Mutation(
         REPLICATION, "expire(self._clock.horizon()", "expire(self._clock.now()"

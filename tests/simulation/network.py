@@ -107,7 +107,7 @@ class Node(Process):
     @property
     def knows_time(self) -> bool:
         """Whether the API would accept keyed and windowed increments."""
-        return self.readiness.has_heard_clocks and self.clock.is_known
+        return self.readiness.has_compared_clocks and self.clock.is_known
 
     @property
     def has_correct_time(self) -> bool:
