@@ -104,3 +104,11 @@ def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
 def test_a_certificate_is_checked_against_the_name_of_the_seed():
     assert Joiner().seeds.server_name("h2:1") == "seed"
     assert Joiner().seeds.server_name("h4:1") == "h4"
+
+
+def test_an_address_is_not_checked_against_a_seed_that_has_moved_away():
+    seeds = Seeds(["old:1", "new:1"])
+    seeds.set_addresses("old:1", ["h1:1"])
+    seeds.set_addresses("new:1", ["h1:1"])
+    seeds.set_addresses("old:1", ["h2:1"])
+    assert seeds.server_name("h1:1") == "new"
