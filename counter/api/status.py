@@ -1,6 +1,5 @@
 """Handlers that describe the node: peers, health checks, the index and the dashboard."""
 
-import time
 from pathlib import Path
 
 from counter import __version__, dashboard
@@ -37,7 +36,7 @@ def show_peers(request: Request) -> Response:
     description = {
         "id": own.id,
         "address": own.address,
-        "uptime_s": round(time.time() - app.started_at, 1),
+        "uptime_s": round(app.clock.monotonic() - app.started_at_monotonic, 1),
         "version": __version__,
         "cluster": app.config.cluster,
         "may_write": request.grant.may_write and not app.config.read_only_page,

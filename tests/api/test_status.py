@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -20,6 +21,13 @@ def test_node_describes_itself(start_node, tmp_path):
     assert body["self"]["address"] == node.address
     assert body["self"]["version"] == __version__
     assert body["self"]["data"]["ok"]
+
+
+def test_uptime_ignores_a_step_of_the_wall_clock(node, monkeypatch):
+    day_s = 86_400
+    yesterday = time.time() - day_s
+    monkeypatch.setattr(time, "time", lambda: yesterday)
+    assert node.get("/peers").json()["self"]["uptime_s"] >= 0
 
 
 def test_node_lists_its_peers(cluster):
