@@ -21,7 +21,7 @@ EVENT_INTERVAL_S = 0.1  # minimum time between events on a stream
 CHECK_INTERVAL_S = 1.0  # an idle stream rechecks its window, client and token this often
 COMMENT_INTERVAL_S = 15.0  # proxies close streams that stay silent
 MAX_ADDRESSES_IN_ERROR = 5
-RECENT_SAMPLES = 7  # six intervals of ten seconds, which the dashboard shows for each counter
+RECENT_SAMPLES = 7  # enough for the dashboard's sparklines, which show six 10-second intervals
 
 
 def read_count(request: Request) -> Response:
@@ -47,7 +47,7 @@ def wait_for_increments(app: AppContext, dots: list[Dot], timeout_s: float) -> N
     """Wait until this node has applied the given increments. Raises HttpError on timeout."""
     if not app.waiters.wait(lambda: all(map(app.store.has_applied, dots)), timeout_s):
         detail = "this node has not received that increment within the timeout"
-        raise _timeout_error(app, detail, problem_type="not-arrived")
+        raise _unavailable_error(app, detail, problem_type="not-arrived")
 
 
 def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int:
@@ -59,22 +59,22 @@ def pull_from_peers(app: AppContext, timeout_s: float, ignore_dead: bool) -> int
     Raises:
         HttpError: A peer is unreachable, or this node is still joining.
     """
-    require_joined(app, timeout_s=0)  # the client's timeout is reserved for the pull
+    # Fail immediately while joining. Waiting here as well could exceed the client's timeout.
+    require_joined(app, timeout_s=0)
     outcome = app.replicator.pull_from_all(timeout_s, ignore_dead=ignore_dead)
     if outcome.dead:
         addresses = ", ".join(outcome.dead[:MAX_ADDRESSES_IN_ERROR])
-        detail = f"peers are lost, such as {addresses}; fresh=active reads without them"
-        raise _timeout_error(app, detail, problem_type="peers-lost")
+        detail = f"some peers are dead ({addresses}); use fresh=active to skip them"
+        raise _unavailable_error(app, detail, problem_type="peers-lost")
     if outcome.timed_out:
         addresses = ", ".join(outcome.timed_out[:MAX_ADDRESSES_IN_ERROR])
-        raise _timeout_error(
-            app, f"peers did not respond in time, such as {addresses}", problem_type="peers-late"
-        )
+        detail = f"some peers did not respond in time ({addresses})"
+        raise _unavailable_error(app, detail, problem_type="peers-late")
     return outcome.nodes
 
 
-def _timeout_error(app: AppContext, detail: str, problem_type: str) -> HttpError:
-    """Return the error for a wait that timed out or was cut short by shutdown."""
+def _unavailable_error(app: AppContext, detail: str, problem_type: str) -> HttpError:
+    """Return 504 for a read that could not get its increments, or 503 during shutdown."""
     if app.waiters.is_closed:
         return stopping()
     return HttpError(504, detail, problem_type=problem_type)
@@ -128,7 +128,7 @@ def list_counts(request: Request) -> Response:
 
 
 def read_history(request: Request) -> Response:
-    """GET /history/NAME: return a counter's last hour, and the last minute of the others."""
+    """GET /history/NAME: return a counter's last hour, and the last minute of every counter."""
     history = request.app.history
     joining = joining_fields(request.app)
     fields = {

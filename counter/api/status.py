@@ -8,7 +8,7 @@ from counter.api.parameters import check_name
 from counter.cluster.peer import Peer
 from counter.http.protocol import HttpError, Response, stopping
 
-FIRST_SYNC_WAIT_S = 0.1  # how long after a peer appears GET /peers waits for the first sync
+FIRST_SYNC_WAIT_S = 0.1
 OPENAPI_FILE = Path(__file__).with_name("openapi.json")
 OPENAPI = OPENAPI_FILE.read_text(encoding="utf-8").replace("VERSION", __version__)
 INDEX = f"""\
@@ -44,9 +44,7 @@ def show_peers(request: Request) -> Response:
     }
     known = app.membership.known()
     if known:
-        # Scripts start writing once the peers are listed, so let a quick first sync finish.
-        elapsed_s = app.clock.monotonic() - max(peer.state_since for peer in known)
-        app.waiters.wait(lambda: not app.readiness.is_joining, FIRST_SYNC_WAIT_S - elapsed_s)
+        _wait_for_first_sync(app, changed_at=max(peer.state_since for peer in known))
     peers = [describe_peer(app, peer) for peer in known]
     fields: dict[str, object] = {"self": description, "peers": peers}
     if "count" in query:
@@ -54,6 +52,18 @@ def show_peers(request: Request) -> Response:
         fields |= joining_fields(app)
         fields["count"] = app.store.value(query["count"], app.now())
     return json_response(fields)
+
+
+def _wait_for_first_sync(app: AppContext, changed_at: float) -> None:
+    """Give a joining node until FIRST_SYNC_WAIT_S after its peer list changed to become ready.
+
+    Start-up scripts often poll /peers instead of /readyz, and send requests as soon as it lists
+    a peer. The first sync usually ends a few milliseconds later, so this brief delay keeps those
+    requests from reaching a node that is still joining.
+    """
+    remaining_s = changed_at + FIRST_SYNC_WAIT_S - app.clock.monotonic()
+    if remaining_s > 0:
+        app.waiters.wait(lambda: not app.readiness.is_joining, remaining_s)
 
 
 def describe_peer(app: AppContext, peer: Peer) -> dict[str, object]:
@@ -72,10 +82,9 @@ def describe_peer(app: AppContext, peer: Peer) -> dict[str, object]:
 
 def forget_peer(request: Request) -> Response:
     """POST /peers/ID/forget: treat a dead peer as if it had left."""
-    # The empty name matches no prefix, so this requires a token with unrestricted write access.
-    request.grant.check_write([""])
+    request.grant.check_admin()
     if not request.app.membership.forget(request.name):
-        raise HttpError(404, "no lost peer has this id; GET /peers lists all peers")
+        raise HttpError(404, "no dead peer has this id; GET /peers shows dead peers as lost")
     return json_response({"id": request.name, "state": "left"})
 
 

@@ -33,6 +33,12 @@ class Grant:
                 detail = f"this token can only change counters that start with {self.prefix}"
                 raise HttpError(403, detail, problem_type="not-allowed")
 
+    def check_admin(self) -> None:
+        """Raise HttpError unless the client may change the cluster's membership."""
+        if not self.may_write or self.prefix:
+            detail = "this request requires a write token without a prefix"
+            raise HttpError(403, detail, problem_type="not-allowed")
+
     def scope_key(self, key: str) -> str:
         """Make an idempotency key private to this token.
 
