@@ -26,12 +26,12 @@ LOGGED_SKEW_S = 5.0
 READING_ERROR_S = 0.1  # differences below this are treated as measurement noise
 MAX_ROUND_TRIP_S = 10.0  # a reading is accurate to half its round trip
 EARLIEST_TIME = 1.7e9  # November 2023; a clock that shows less has never been set
-JUMP_PROBATION_S = 3600.0
+STABLE_PERIOD_S = 3600.0
 
 
 @dataclass
-class Probation:
-    """A period in which a quorum has supported cluster time, with no jump."""
+class StablePeriod:
+    """A period in which cluster time has not jumped, and a quorum has agreed on it."""
 
     lowest_offset: float
     started_at: float  # on the monotonic clock
@@ -58,19 +58,23 @@ class ClusterClock:
         self._peer_offsets: dict[str, float] = {}  # keyed by node id
         # Peers that may have crashed and restarted as another voter; see record().
         self._possible_duplicates: set[str] = set()
-        self._was_confirmed = False  # whether several clocks have agreed on _offset
-        self._has_quorum = False
+        self._peer_has_agreed = False  # whether _offset comes from more than one clock
+        self._has_quorum = False  # whether a majority of all members agrees, dead ones included
         self._horizon_offset = min(self._offset, horizon - monotonic())
-        # The latest offset to pass probation. The horizon is at most MAX_SKEW_S ahead of it.
+        # The last offset that was stable for a full period; see _advance_horizon().
         self._trusted_offset = self._horizon_offset
-        self._probation = Probation(self._offset, monotonic())
+        self._stable_period = StablePeriod(self._offset, monotonic())
 
     def now(self) -> float:
         """Return cluster time as Unix time in seconds."""
         return self.monotonic() + self._offset
 
     def horizon(self) -> float:
-        """Return a Unix time that has certainly passed. It can move backwards."""
+        """Return the Unix time up to which data may expire. It can move backwards.
+
+        It normally equals now(), but does not follow a forward jump of more than MAX_SKEW_S until
+        the new time has been stable for STABLE_PERIOD_S.
+        """
         return max(0.0, self.monotonic() + self._horizon_offset)
 
     def inherit_horizon(self, horizon: float) -> None:
@@ -115,8 +119,8 @@ class ClusterClock:
 
         Args:
             active: The ids of the active peers. All other readings are discarded.
-            dead_count: The number of dead peers. They have no vote but count towards the
-                quorum, since they may be the majority on the other side of a partition.
+            dead_count: The number of dead peers. They cannot vote, but count toward the cluster
+                size, since they may be the majority on the other side of a partition.
             failing: The ids of the active peers that this node cannot reach. If it has never
                 read such a peer's clock, the peer is treated like a dead one.
         """
@@ -130,9 +134,9 @@ class ClusterClock:
             self._possible_duplicates.intersection_update(active)
             previous = self._offset
             unread = failing - self._peer_offsets.keys()
-            self._count_votes(own, absent=dead_count + len(unread))
+            self._update_offset(own, absent=dead_count + len(unread))
             if not self._has_quorum or not agree(self._offset, previous):
-                self._probation = Probation(self._offset, self.monotonic())
+                self._stable_period = StablePeriod(self._offset, self.monotonic())
             self._advance_horizon()
             is_known = self.is_known
         if was_known and not is_known:
@@ -140,39 +144,47 @@ class ClusterClock:
         elif is_known and not was_known:
             log.info("clocks agree again")
 
-    def _count_votes(self, own: float, absent: int) -> None:
+    def _update_offset(self, own: float, absent: int) -> None:
+        """Set cluster time to the median vote, unless an earlier agreement is more reliable."""
         earliest = EARLIEST_TIME - self.monotonic()
         votes = [offset for offset in (own, *self._peer_votes()) if offset > earliest]
         median = statistics.median_low(votes or [own])
         agreeing = sum(agree(vote, median) for vote in votes)
-        self._has_quorum = 2 * agreeing > len(votes) + absent
-        if self._was_confirmed and not self._has_quorum:
+        cluster_size = len(votes) + absent
+        self._has_quorum = 2 * agreeing > cluster_size
+        if self._peer_has_agreed and not self._has_quorum:
             return  # keep the last agreed offset, so the monotonic clock advances the time
+        # With no earlier agreement to fall back on, a majority of the voters has to do.
         self.is_known = 2 * agreeing > len(votes)
-        self._was_confirmed = agreeing > 1 and self.is_known
+        self._peer_has_agreed = agreeing > 1 and self.is_known
         # Measurement noise must not put nodes with identical clocks in different windows.
         self._offset = own if abs(own - median) < READING_ERROR_S else median
 
     def _peer_votes(self) -> list[float]:
-        readings = self._peer_offsets.items()
-        votes = [
-            offset for peer_id, offset in readings if peer_id not in self._possible_duplicates
-        ]
-        for peer_id, offset in readings:
-            if peer_id in self._possible_duplicates and not any(
-                agree(offset, vote) for vote in votes
-            ):
+        """Return the peers' offsets, omitting possible duplicates that match another vote."""
+        votes, doubtful = [], []
+        for peer_id, offset in self._peer_offsets.items():
+            if peer_id in self._possible_duplicates:
+                doubtful.append(offset)
+            else:
+                votes.append(offset)
+        for offset in doubtful:
+            if not any(agree(offset, vote) for vote in votes):
                 votes.append(offset)
         return votes
 
     def _advance_horizon(self) -> None:
-        probation = self._probation
-        probation.lowest_offset = min(probation.lowest_offset, self._offset)
+        """Let the horizon follow cluster time while that stays close to the trusted offset.
+
+        The trusted offset drops immediately when cluster time moves back, but rises only after a
+        stable period. That way, many small steps cannot add up to a jump either.
+        """
+        period = self._stable_period
+        period.lowest_offset = min(period.lowest_offset, self._offset)
         self._trusted_offset = min(self._trusted_offset, self._offset)
-        if self.monotonic() - probation.started_at >= JUMP_PROBATION_S:
-            self._trusted_offset = probation.lowest_offset
-            self._probation = Probation(self._offset, self.monotonic())
-        # Comparing with the horizon itself would let many small steps add up to a jump.
+        if self.monotonic() - period.started_at >= STABLE_PERIOD_S:
+            self._trusted_offset = period.lowest_offset
+            self._stable_period = StablePeriod(self._offset, self.monotonic())
         if agree(self._offset, self._trusted_offset):
             self._horizon_offset = self._offset
 

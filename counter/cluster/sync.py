@@ -212,11 +212,11 @@ class SyncState:
     def next_page(self, direction: Direction, ack: Ack, replicas: Iterable[Replica]) -> Page:
         """Return the cancellations and the deltas of `replicas` that follow the ack."""
         deltas = self._pagers[direction].next_page(ack, replicas)
-        log_end, log_digest = self._store.cancellation_log()
-        has_same_cancellations = ack.log_digest == log_digest
-        start = log_end if has_same_cancellations else ack.log_position
+        log = self._store.cancellation_summary()
+        has_same_cancellations = ack.log_digest == log.digest
+        start = log.end if has_same_cancellations else ack.log_position
         cancellations, end = self._store.cancellations_after(start, MAX_PAGE_ITEMS)
-        log_has_more = end < log_end
+        log_has_more = end < log.end
         if log_has_more:
             deltas = []  # increments must not arrive before the cancellations that undo them
         stamps = []
@@ -248,7 +248,6 @@ class SyncState:
         transfer = (self.peer_id, direction)
         resumable, busy = self._claims.status(transfer, now)
         partial = self._store.partial_deltas() if resumable else {}
-        _, log_digest = self._store.cancellation_log()
         return Ack(
             vector=vector,
             partial={
@@ -256,7 +255,7 @@ class SyncState:
             },
             busy=busy,
             log_position=self._log_position,
-            log_digest=log_digest,
+            log_digest=self._store.cancellation_summary().digest,
             stamp=self._stamp_applied,
             phase=phase,
         )

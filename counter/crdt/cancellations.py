@@ -5,11 +5,29 @@ import marshal
 import math
 from array import array
 from bisect import bisect_left, bisect_right
+from typing import NamedTuple
 
 from .changes import Cancellation
 from .containers import ExpiryQueue, HashIndex
 from .identifiers import Dot
 from .windows import expiry_time
+
+
+class LogSummary(NamedTuple):
+    """Identifies the contents of a cancellation log.
+
+    Attributes:
+        end: The position of the latest addition. Positions start at 1 and are never reused.
+        checksum: The XOR of the cancellations' 64-bit hashes, which ignores their order.
+    """
+
+    end: int
+    checksum: int
+
+    @property
+    def digest(self) -> str:
+        """The checksum as it appears in peer messages."""
+        return f"{self.checksum:016x}"
 
 
 class CancellationLog:
@@ -19,12 +37,11 @@ class CancellationLog:
     bring the duplicate back at any time.
 
     Attributes:
-        summary: The position of the latest addition, and an order-independent 64-bit hash of
-            the set. Positions start at 1 and are never reused. Any thread may read this.
+        summary: Replaced on every change, so any thread may read it without a lock.
     """
 
     def __init__(self) -> None:
-        self.summary = (0, 0)
+        self.summary = LogSummary(end=0, checksum=0)
         self._packed: list[bytes] = []  # serializing saves three quarters of the memory
         self._positions = array("q")  # the log position of each item in _packed
         self._by_cancelled_dot = HashIndex()
@@ -38,9 +55,9 @@ class CancellationLog:
         if cancellation.kept in self._kept_instead_of(cancellation.cancelled):
             return False
         packed = marshal.dumps(tuple(cancellation))
-        end, digest = self.summary
+        end, checksum = self.summary
         position = end + 1
-        self.summary = (position, digest ^ _hash_cancellation(cancellation))
+        self.summary = LogSummary(position, checksum ^ _hash_cancellation(cancellation))
         self._packed.append(packed)
         self._positions.append(position)
         self._by_cancelled_dot.add(cancellation.cancelled, packed)
@@ -49,8 +66,12 @@ class CancellationLog:
             self._expiring_positions.add(expires_at, position)
         return True
 
-    def implies(self, cancellation: Cancellation) -> bool:
-        """Return whether a logged cancellation takes effect wherever this one would."""
+    def is_redundant(self, cancellation: Cancellation) -> bool:
+        """Return whether the log already cancels the same dot, no later than this one would.
+
+        A cancellation takes effect once its `kept` dot has been applied, so one that names an
+        earlier dot of the same replica always takes effect first.
+        """
         replica, sequence = cancellation.kept
         kept = self._kept_instead_of(cancellation.cancelled)
         return any(
@@ -69,8 +90,7 @@ class CancellationLog:
                 return page, self._positions[index] - 1
             page.append(_unpack(self._packed[index]))
             limit -= len(page[-1].batch)
-        end, _ = self.summary
-        return page, end
+        return page, self.summary.end
 
     def expire(self, horizon: float, limit: int) -> list[Cancellation]:
         """Remove and return up to `limit` cancellations whose windows have all expired."""
@@ -81,8 +101,8 @@ class CancellationLog:
             packed = self._packed.pop(index)
             cancellation = _unpack(packed)
             self._by_cancelled_dot.remove(cancellation.cancelled, packed)
-            end, digest = self.summary
-            self.summary = (end, digest ^ _hash_cancellation(cancellation))
+            end, checksum = self.summary
+            self.summary = LogSummary(end, checksum ^ _hash_cancellation(cancellation))
             expired.append(cancellation)
         return expired
 

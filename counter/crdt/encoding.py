@@ -26,7 +26,7 @@ from .changes import (
     Reset,
 )
 from .identifiers import MAX_SEQUENCE, SESSION, Dot, Replica, is_replica
-from .windows import is_counter_name
+from .windows import is_stored_name
 
 MAX_UNIX_TIME = 1e12
 
@@ -139,7 +139,7 @@ def _decode_dot(replica: Any, sequence: Any) -> Dot:
 # These caches skip the validation of repeated strings, and let them share one copy in memory.
 @lru_cache(maxsize=16_384)
 def _decode_name(text: str) -> str:
-    if not is_counter_name(text):
+    if not is_stored_name(text):
         raise ValueError("malformed counter name")
     return text
 

@@ -176,7 +176,7 @@ class State:
         for cancellation in self.records.add(record):
             # A node that joins later detects the same duplicate through a newer home record.
             # Skipping implied cancellations keeps the log from growing with every join.
-            if not self.cancellations.implies(cancellation):
+            if not self.cancellations.is_redundant(cancellation):
                 self.merge_cancellation(cancellation)
 
     # Replication

@@ -36,7 +36,7 @@ def format_family(name: str, help: str, samples: Iterable[Sample], kind: str = "
 
 
 def _escape(text: object) -> str:
-    return str(text).replace("\\", "\\\\").replace('"', '\\"')
+    return str(text).replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
 def format_metric(name: str, help: str, value: object, kind: str = "gauge") -> str:

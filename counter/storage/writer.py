@@ -129,7 +129,7 @@ class DataWriter:
         saved = self._saved
         vector = self._store.vector()
         increments = sum(max(0, end - saved.get(replica, 0)) for replica, end in vector.items())
-        log_end, _ = self._store.cancellation_log()
+        log_end = self._store.cancellation_summary().end
         return increments + max(0, log_end - self._saved_cancellations)
 
     def _run(self) -> None:

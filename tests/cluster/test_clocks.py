@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from counter.cluster.clocks import JUMP_PROBATION_S, MAX_SKEW_S, ClusterClock
+from counter.cluster.clocks import MAX_SKEW_S, STABLE_PERIOD_S, ClusterClock
 
 START = 2e9  # the true Unix time when a test begins
 LARGE_ERROR_S = 1e6  # about twelve days, far more than MAX_SKEW_S
@@ -110,10 +110,10 @@ def test_skew_is_logged_once(machine, caplog):
     assert caplog.messages == ["peer clock changed: id=a skew_s=30.0"]
 
 
-def test_the_horizon_follows_a_forward_jump_only_after_probation(machine):
+def test_the_horizon_follows_a_forward_jump_only_after_a_stable_period(machine):
     machine.elapsed_s = 9999
     assert machine.vote(a=LARGE_ERROR_S, b=LARGE_ERROR_S) == LARGE_ERROR_S
-    machine.elapsed_s += JUMP_PROBATION_S - 1
+    machine.elapsed_s += STABLE_PERIOD_S - 1
     machine.vote(a=LARGE_ERROR_S, b=LARGE_ERROR_S)
     assert machine.clock.horizon() == START + machine.elapsed_s
     machine.elapsed_s += 1
@@ -121,7 +121,7 @@ def test_the_horizon_follows_a_forward_jump_only_after_probation(machine):
     assert machine.clock.horizon() == machine.clock.now()
 
 
-@pytest.mark.parametrize("uptime_s", [0, JUMP_PROBATION_S - 5, 9999])
+@pytest.mark.parametrize("uptime_s", [0, STABLE_PERIOD_S - 5, 9999])
 def test_the_horizon_treats_many_small_steps_as_a_jump(machine, uptime_s):
     machine.elapsed_s = uptime_s
     for _ in range(10):
@@ -130,14 +130,14 @@ def test_the_horizon_treats_many_small_steps_as_a_jump(machine, uptime_s):
         machine.vote()
     assert machine.clock.horizon() <= START + machine.elapsed_s + MAX_SKEW_S
     for _ in range(2):
-        machine.elapsed_s += JUMP_PROBATION_S
+        machine.elapsed_s += STABLE_PERIOD_S
         machine.vote()
     assert machine.clock.horizon() == machine.clock.now()
 
 
 def test_the_horizon_never_follows_a_jump_without_a_quorum():
     machine = Machine(error_s=LARGE_ERROR_S, horizon=START)
-    machine.elapsed_s = 10 * JUMP_PROBATION_S
+    machine.elapsed_s = 10 * STABLE_PERIOD_S
     machine.vote(dead=2)
     assert machine.clock.horizon() == START + machine.elapsed_s
 

@@ -58,7 +58,7 @@ def test_a_hung_seed_delays_readiness_only_until_the_join_timeout(start_node, ca
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = f"127.0.0.1:{server.getsockname()[1]}"
         node = start_node(peers=(address,), join_timeout=0.2)
-        wait_until(lambda: f"continuing without this node: addr={address}" in caplog.text)
+        wait_until(lambda: f"continuing without a peer: addr={address}" in caplog.text)
         assert node.get("/readyz").ok
 
 

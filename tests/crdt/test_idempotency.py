@@ -75,7 +75,7 @@ def test_full_table_rejects_keys_until_old_ones_expire():
     with pytest.raises(TooManyKeys):
         store.increment_many({"a": 1, "b": 1}, NOW + HOUR, "second")
     store.increment("a", 1, NOW + HOUR, "third")
-    assert store.sizes()["idempotency_keys"] == 3
+    assert store.sizes()["idempotency_keys"] == 3  # A batch takes one slot per counter.
     store.increment_many({"a": 1, "b": 1}, NOW + HOUR + 1, "second")
     assert store.value("a", NOW) == 3
 
@@ -143,27 +143,41 @@ def test_home_cancels_what_a_session_also_counted_elsewhere(requests):
 
 
 def cancellation_digest(store):
-    _, digest = store.cancellation_log()
-    return digest
+    return store.cancellation_summary().digest
 
 
-def test_cancellations_expire_with_their_windows_and_positions_stay_valid():
+@pytest.fixture
+def pair_with_duplicates():
+    """Return two synced stores with two cancellations, of which only the first can expire."""
     store, peer = create_pair()
     for node in (store, peer):
         node.increment("w@1s:1", 1, NOW, "windowed")
         node.increment_many({"w@1s:1": 1, "a": 1}, NOW, "mixed")
     sync(store, peer)
-    first_page, position = store.cancellations_after(0, limit=1)
-    assert len(first_page) == 1
-    rest = store.cancellations_after(position, ALL)
+    return store, peer
 
+
+def test_cancellation_expires_with_its_windows(pair_with_duplicates):
+    store, peer = pair_with_duplicates
     store.expire(NOW + 3 * HOUR, store.vector())
-    assert store.cancellations_after(position, ALL) == store.cancellations_after(0, ALL) == rest
+    assert [node.sizes()["cancellations"] for node in (store, peer)] == [1, 2]
+    assert cancellation_digest(peer) != cancellation_digest(store)
+
     joiner = CounterStore()
     send_changes(store, joiner)
     assert joiner.values() == {"a": 1}
     assert cancellation_digest(joiner) == cancellation_digest(store)
-    assert cancellation_digest(peer) != cancellation_digest(store)  # The peer has not run expiry.
+
+
+def test_log_position_stays_valid_when_earlier_cancellations_expire(pair_with_duplicates):
+    store, _ = pair_with_duplicates
+    first_page, position = store.cancellations_after(0, limit=1)
+    assert len(first_page) == 1
+    remainder = store.cancellations_after(position, ALL)
+
+    store.expire(NOW + 3 * HOUR, store.vector())
+    assert store.cancellations_after(position, ALL) == remainder
+    assert store.cancellations_after(0, ALL) == remainder
 
 
 def test_one_key_for_events_in_different_windows_is_not_a_retry():

@@ -6,7 +6,7 @@ import pytest
 
 from counter.crdt.windows import (
     expiry_time,
-    is_counter_name,
+    is_stored_name,
     listed_name,
     parse_series,
     resolve_name,
@@ -20,7 +20,14 @@ VALID += ["visits@1h:60/490512", "views/@1d:60/1", "a@1w:60/1", "a@7d:60/1", "a@
 
 INVALID = ["", ".", "..", "a/../b", "a/.", "/..", "ü" * 129]
 INVALID += ["a\nb", "a\x7f", "a\x85", "a\u2028", "\ud800", "user@example.org"]
-INVALID += ["a@1h", "a@60m:60/1", "a@1h:60/01", "./a@1h:60/1", "a@13mo:1/1", "a@53w:1/1"]
+INVALID += [
+    pytest.param("a@1h", id="a series rather than one of its windows"),
+    pytest.param("a@60m:60/1", id="non-canonical width"),
+    pytest.param("a@1h:60/01", id="leading zero in the index"),
+    pytest.param("./a@1h:60/1", id="dot segment"),
+    pytest.param("a@13mo:1/1", id="too many months"),
+    pytest.param("a@53w:1/1", id="too many weeks"),
+]
 
 
 def unix_time(date):
@@ -28,13 +35,13 @@ def unix_time(date):
 
 
 @pytest.mark.parametrize("name", VALID)
-def test_valid_name(name):
-    assert is_counter_name(name)
+def test_valid_stored_name(name):
+    assert is_stored_name(name)
 
 
 @pytest.mark.parametrize("name", INVALID)
-def test_invalid_name(name):
-    assert not is_counter_name(name)
+def test_invalid_stored_name(name):
+    assert not is_stored_name(name)
 
 
 def test_name_with_slashes_can_have_windows():

@@ -285,9 +285,9 @@ def test_heartbeats_can_read_the_summary_during_a_merge():
     peer.increment("a", 1, NOW)
     seen = []
     # Subscribers run inside the merge, so these reads would deadlock if they took the lock.
-    store.subscribe(lambda: seen.append((store.vector(), store.cancellation_log())))
+    store.subscribe(lambda: seen.append((store.vector(), store.cancellation_summary())))
     send_changes(peer, store)
-    assert seen == [(peer.vector(), peer.cancellation_log())]
+    assert seen == [(peer.vector(), peer.cancellation_summary())]
 
 
 def test_unsubscribed_callback_is_not_called():

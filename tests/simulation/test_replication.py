@@ -185,7 +185,7 @@ def test_a_first_node_whose_source_crashes_waits_and_then_warns(network, small_p
     network.wait_until(lambda: restarted.readiness.is_joining)
     network.kill("h2:1")
     network.wait_until(restarted.has_joined, timeout_s=20)
-    assert "join timed out, continuing without this node: addr=h2:1" in caplog.text
+    assert "join timed out, continuing without a peer: addr=h2:1" in caplog.text
 
 
 def test_a_node_can_catch_up_from_one_that_is_stopping(network):

@@ -7,7 +7,7 @@ DAY_S = 86_400
 
 
 def test_a_node_that_cannot_read_any_other_clock_keeps_pushed_windows(network, monkeypatch):
-    monkeypatch.setattr("counter.cluster.clocks.JUMP_PROBATION_S", 10)
+    monkeypatch.setattr("counter.cluster.clocks.STABLE_PERIOD_S", 10)
     network.clock_errors["fast:1"] = DAY_S
     network.cut_links.add(("fast:1", "good:1"))
     fast = network.start("fast:1")
