@@ -29,8 +29,10 @@ Write = Callable[..., object]
 class Buffer:
     """Sums increments in memory and sends them from a background thread.
 
-    Create one with `Counters.buffer`. Each sum is counted exactly once, in the window in which
-    it was added, even if an outage delays it. A forked child starts with an empty buffer.
+    Create one with `Counters.buffer`. Sums are retried under an idempotency key, so an outage
+    delays them without counting them twice or moving them to a later window. A sum that the
+    cluster rejects, for example because its window has expired, is added to `dropped`. A forked
+    child starts with an empty buffer.
 
     The buffer is flushed when the interpreter or a `multiprocessing` child exits. Call `flush`
     yourself where a process ends with `os._exit`, as RQ and Celery workers do.
@@ -47,7 +49,7 @@ class Buffer:
         Raises:
             TypeError: `amount` is not an integer.
         """
-        # str() would turn a member of a string enum into "Class.MEMBER".
+        # Leave strings alone, because str() turns a member of a string enum into "Class.MEMBER".
         name = name if isinstance(name, str) else str(name)
         self._sender.get().add(name, operator.index(amount))
 
@@ -58,7 +60,10 @@ class Buffer:
 
     @property
     def dropped(self) -> int:
-        """The total absolute amount that overflowed the buffer or was rejected."""
+        """The total absolute amount that overflowed the buffer or was rejected.
+
+        Do not add it again: an earlier attempt to send a rejected sum may have been counted.
+        """
         return self._sender.get().dropped
 
     def flush(self, timeout: float = 5.0) -> bool:
@@ -94,7 +99,8 @@ class Batch:
         last_added: The monotonic time of the latest increment.
         key: The idempotency key of an attempt that may have been counted. Retries reuse it.
         at: The Unix time that selects the window.
-        time_was_rejected: A node has rejected `at`, so the clock is synced before the retry.
+        time_was_rejected: A node has rejected `at` once. The batch gets one more attempt, for
+            which the clock is synced again unless `key` forces it to repeat the same `at`.
     """
 
     is_windowed: bool
@@ -141,12 +147,12 @@ class Sender:
         self._queue: list[Batch] = []
         self._rounds_started = 0
         self._rounds_finished = 0
-        self._round_awaited = 0  # a flush is waiting for this round, so it starts without delay
-        self._running = False
-        self._closing = False
-        self._overflowing = False
+        self._flush_round = 0  # a flush is waiting for this round, so it starts without delay
+        self._has_sender = False  # a thread is in _run()
+        self._stop_when_idle = False
+        self._is_overflowing = False
         self._exit_hook: multiprocessing.util.Finalize[None] | None = None
-        self._exit_at = math.inf
+        self._exit_deadline = math.inf
         self._dropped_reported = 0
         self.dropped = 0
 
@@ -165,8 +171,8 @@ class Sender:
                 self._add_to(batch, name, amount, now)
             else:
                 self.dropped += abs(amount)
-                is_first_drop = not self._overflowing
-                self._overflowing = True
+                is_first_drop = not self._is_overflowing
+                self._is_overflowing = True
         if is_first_drop:
             log.error("buffer is full, dropping new names: capacity=%d", self._capacity)
         if multiprocessing.util.is_exiting():  # the exit hook may already have run
@@ -188,12 +194,14 @@ class Sender:
             target = self._rounds_started
             if self._open:  # these batches go out in the next round
                 target += 1
-            self._round_awaited = target
+            self._flush_round = target
             self._changed.notify_all()
-            send_inline = not self._running and self._rounds_finished < target
-            if send_inline:  # the thread could not be started
-                self._running = True
-                self._closing = True
+            send_inline = not self._has_sender and self._rounds_finished < target
+            if send_inline:
+                # No thread could be started, so the calling thread acts as the sender and
+                # returns once the queue is empty.
+                self._has_sender = True
+                self._stop_when_idle = True
         if send_inline:
             self._run(ends_at)
         with self._changed:
@@ -207,18 +215,18 @@ class Sender:
         """Flush, and let the thread exit once it has nothing left to send."""
         ends_at = time.monotonic() + timeout
         with self._changed:
-            self._closing = True
+            self._stop_when_idle = True
         succeeded = self.flush(timeout)
         with self._changed:
-            self._changed.wait_for(lambda: not self._running, ends_at - time.monotonic())
+            self._changed.wait_for(lambda: not self._has_sender, ends_at - time.monotonic())
         if pending := self.pending():
             log.warning("buffer closed with unacknowledged increments: amounts=%s", pending)
         return succeeded
 
     def _close_at_exit(self) -> None:
         with self._changed:
-            self._exit_at = min(self._exit_at, time.monotonic() + EXIT_TIMEOUT_S)
-        self.close(self._exit_at - time.monotonic())
+            self._exit_deadline = min(self._exit_deadline, time.monotonic() + EXIT_TIMEOUT_S)
+        self.close(self._exit_deadline - time.monotonic())
 
     def _add_to(self, batch: Batch, name: str, amount: int, now: float) -> None:
         if name not in batch.amounts:
@@ -227,7 +235,7 @@ class Sender:
                 self._changed.notify_all()
         batch.amounts[name] = batch.amounts.get(name, 0) + amount
         batch.last_added = now
-        if not self._running:
+        if not self._has_sender:
             self._start_thread()
 
     def _start_thread(self) -> None:
@@ -237,10 +245,10 @@ class Sender:
             self._exit_hook = multiprocessing.util.Finalize(
                 None, self._close_at_exit, exitpriority=0
             )
-        self._closing = False
+        self._stop_when_idle = False
         with contextlib.suppress(RuntimeError):  # Python 3.12+ starts no threads at shutdown
             threading.Thread(target=self._run, name="counter-buffer", daemon=True).start()
-            self._running = True
+            self._has_sender = True
 
     def _run(self, ends_at: float = math.inf) -> None:
         # Under gevent this thread is a greenlet, which survives a fork. The pid check keeps a
@@ -258,33 +266,41 @@ class Sender:
     def _next_batch(self, ends_at: float) -> Batch | None:
         """Wait for a batch to send. Return None once closed and empty, or out of time."""
         with self._changed:
-            while not self._queue and self._start_round():
-                pass
+            while not self._queue:
+                self._finish_round()
+                if not self._wait_for_open_batches():
+                    break
+                self._start_round()
             if self._queue and time.monotonic() < ends_at:
                 return self._queue[0]
             if self._exit_hook and not self._queue:
                 self._exit_hook.cancel()
                 self._exit_hook = None
-            self._running = False
+            self._has_sender = False
             self._changed.notify_all()
             return None
 
-    def _start_round(self) -> bool:
-        """Queue the open batches when they are due. Return False once closed and empty."""
+    def _finish_round(self) -> None:
         self._rounds_finished = self._rounds_started
         self._changed.notify_all()
-        self._changed.wait_for(lambda: self._open or self._closing)
+
+    def _wait_for_open_batches(self) -> bool:
+        """Wait until the open batches are due to be sent. Return False once closed and empty."""
+        self._changed.wait_for(lambda: self._open or self._stop_when_idle)
         if not self._open:
             return False
         self._changed.wait_for(
-            lambda: self._closing or self._round_awaited > self._rounds_started, self._interval
+            lambda: self._stop_when_idle or self._flush_round > self._rounds_started,
+            self._interval,
         )
+        return True
+
+    def _start_round(self) -> None:
         self._queue = [part for batch in self._open.values() for part in batch.split()]
         self._open = {}
         self._open_sums = 0
-        self._overflowing = False
+        self._is_overflowing = False
         self._rounds_started += 1
-        return True
 
     def _send(self, batch: Batch, ends_at: float) -> list[Batch]:
         """Send a batch, and return the batches to queue in its place: none if it was counted.
