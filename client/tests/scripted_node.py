@@ -69,12 +69,15 @@ class ScriptedNode:
         """The idempotency key of each request."""
         return [request.headers.get("Idempotency-Key") for request in self.requests]
 
+    @property
+    def connections_accepted(self):
+        return len(self._connections)
+
     def disconnect(self):
-        """Close all connections, and return how many have been accepted so far."""
+        """Close all connections."""
         for connection in self._connections:
             with contextlib.suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
-        return len(self._connections)
 
     def close(self):
         self._closing.set()

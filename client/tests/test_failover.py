@@ -40,11 +40,12 @@ README = Path(__file__).parents[1] / "README.md"
 
 # Actions for `start_failing`, in addition to those of a scripted node.
 NOT_LISTENING = "not listening"
-TRUNCATED = COUNTED[:60]
+TRUNCATED_HEAD = COUNTED[:60]
+TRUNCATED_BODY = COUNTED[:-5]
 NOT_HTTP = b"\x00\x01\r\n\r\n"
 
 
-def html_page(status):
+def non_json_response(status):
     return response(status, content_type="text/html")
 
 
@@ -78,14 +79,14 @@ FAILURES = {
         True,
     ),
     "a proxy's error page": (
-        [html_page(status) for status in (502, 503, 200)],
+        [non_json_response(status) for status in (502, 503, 200)],
         MayHaveCounted,
         True,
     ),
     "no connection": ([NOT_LISTENING], Unreachable, True),
     "no complete response within `timeout`": ([HANG, TRICKLE], MayHaveCounted, True),
     "connection reset": (
-        [CUT, TRUNCATED, NOT_HTTP],
+        [CUT, TRUNCATED_HEAD, TRUNCATED_BODY, NOT_HTTP],
         MayHaveCounted,
         True,
     ),
@@ -104,7 +105,7 @@ def start_failing(scripted_node):
     def start_failing(action):
         if action == NOT_LISTENING:
             return DEAD_NODE
-        if action in (TRUNCATED, NOT_HTTP):  # the node must close the connection afterwards
+        if action in (TRUNCATED_HEAD, TRUNCATED_BODY, NOT_HTTP):  # these end with a disconnect
             return scripted_node(action.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
         return scripted_node(action)
 
@@ -221,9 +222,11 @@ def test_connect_deadline_cuts_retries_short(connect):
 def test_deadline_covers_dns(connect, monkeypatch):
     released = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: released.wait())
-    with pytest.raises(Unreachable, match="timed out resolving box1"):
-        connect("http://box1", deadline=0.5).increment()
-    released.set()
+    try:
+        with pytest.raises(Unreachable, match="timed out resolving box1"):
+            connect("http://box1", deadline=0.5).increment()
+    finally:
+        released.set()
 
 
 def test_link_local_address_keeps_its_scope_id(connect, monkeypatch, one_round):
@@ -275,35 +278,57 @@ def test_timeout_discards_all_idle_connections(scripted_node, connect):
     with pytest.raises(Unreachable):
         counters.count(deadline=0.5)
     counters.count()
-    assert node.disconnect() == 3
+    assert node.connections_accepted == 3
+
+
+def next_session_key_prefix(key):
+    """Return how the key that follows a session's first one starts."""
+    session, home, number, _ = key.split("/")
+    assert (home, number) == (REPLICA, "1")
+    return f"{session}/{home}/2/"
+
+
+def test_session_is_reused_after_its_home_counts_a_request(scripted_node, connect):
+    node = scripted_node(COUNTED)
+    counters = connect(node)
+    for _ in range(3):  # the first request has an ordinary key
+        counters.increment()
+    assert node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
+
+
+def test_session_is_reused_after_a_rejection(scripted_node, connect):
+    node = scripted_node(COUNTED, response(409, {"type": "/problems/out-of-bounds"}), COUNTED)
+    counters = connect(node)
+    counters.increment()
+    with pytest.raises(CounterError) as caught:
+        counters.increment()
+    assert caught.value.key != node.keys[1]  # the next request makes that key stale
+    counters.increment()
+    assert node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
+
+
+def test_session_ends_when_another_replica_counts_a_request(scripted_node, connect):
+    node = scripted_node(COUNTED, response(200, {"id": OTHER_REPLICA_INCREMENT_ID}), COUNTED)
+    counters = connect(node)
+    for _ in range(3):
+        counters.increment()
+    assert not node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
 
 
 @pytest.mark.parametrize(
-    "action, continues",
-    [
-        (COUNTED, True),
-        (response(409, {"type": "/problems/out-of-bounds"}), True),
-        (response(200, {"id": OTHER_REPLICA_INCREMENT_ID}), False),
-        (response(202, {"id": INCREMENT_ID}), False),
-        (response(409, {"type": "/problems/session-stale"}), False),
-        (CUT, False),
-    ],
-    ids=["at home", "rejected", "elsewhere", "not safe", "stale", "no response"],
+    "action",
+    [response(202, {"id": INCREMENT_ID}), response(409, {"type": "/problems/session-stale"}), CUT],
+    ids=["too few acks", "stale session", "no response"],
 )
-def test_session_continues_only_if_counted_at_home_or_rejected(
-    scripted_node, connect, one_round, action, continues
-):
+def test_session_ends_when_the_caller_may_retry(scripted_node, connect, one_round, action):
     node = scripted_node(COUNTED, action, COUNTED)
     counters = connect(node)
     counters.increment()
-    try:
+    with pytest.raises(CounterError) as caught:
         counters.increment()
-    except CounterError as error:
-        assert (error.key != node.keys[1]) == continues  # callers never get a stale key
+    assert caught.value.key == node.keys[1]
     counters.increment()
-    session, home, number, _ = node.keys[1].split("/")
-    assert (home, number) == (REPLICA, "1")
-    assert node.keys[2].startswith(f"{session}/{home}/2/") == continues
+    assert not node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
 
 
 def test_sessions_keep_the_key_table_small(connect):

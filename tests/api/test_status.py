@@ -124,8 +124,9 @@ def test_check_reports_health_and_readiness(start_node, capsys, monkeypatch):
     assert capsys.readouterr().out == '{"status": "alive"}\n'
     with pytest.raises(OSError, match=f"waiting for {UNREACHABLE}"):
         run_check([port_option, "--wait=0.1"])
+    _, closed_port = UNREACHABLE.split(":")
     with pytest.raises(OSError, match=f"no response from http://{UNREACHABLE}/healthz"):
-        run_check(["--port=1"])
+        run_check([f"--port={closed_port}"])
 
 
 def test_check_waits_until_a_node_is_ready(start_node, capsys):
@@ -137,6 +138,7 @@ def test_check_waits_until_a_node_is_ready(start_node, capsys):
 def test_listing_peers_waits_briefly_for_the_first_sync(node, start_node, monkeypatch):
     monkeypatch.setattr("counter.api.status.FIRST_SYNC_WAIT_S", 999)
     with ThreadPoolExecutor() as pool:
+        # The worker pool keeps this mock, so only the explicit call below syncs.
         with mock.patch("replication.Replicator.sync"):
             joiner = start_node(peers=(node.address,), join_timeout=999)
         wait_until(joiner.internals.membership.known)

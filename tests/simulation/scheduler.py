@@ -36,7 +36,7 @@ class Task(greenlet):
     def __init__(self, process: Process, target: Callable[[], object], parent: greenlet) -> None:
         super().__init__(target, parent)
         self.process = process
-        self.latest_event = 0  # only the event with this number resumes the task; others are stale
+        self.wakeup_id = 0  # any other wake-up of this task has been superseded
         self._trace = threading.gettrace()
 
     def resume(self, *, kill: bool = False) -> None:
@@ -59,10 +59,10 @@ class Task(greenlet):
 
 
 class Wakeup(NamedTuple):
-    """A scheduled event that resumes a task. `number` orders simultaneous events."""
+    """A scheduled resumption of a task. Ids increase, which orders simultaneous wake-ups."""
 
     due_at: float
-    number: int
+    id: int
     task: Task
 
 
@@ -71,8 +71,8 @@ class Scheduler:
 
     def __init__(self) -> None:
         self.now = 0.0
-        self._events: list[Wakeup] = []  # a heap, with the earliest wake-up first
-        self._numbers = itertools.count(1)
+        self._wakeups: list[Wakeup] = []  # a heap, with the earliest wake-up first
+        self._wakeup_ids = itertools.count(1)
         self._main = getcurrent()
         self._tasks: list[Task] = []
 
@@ -83,9 +83,9 @@ class Scheduler:
 
     def wake(self, task: Task, delay_s: float = 0.0) -> None:
         """Schedule a task to resume after a delay, replacing any wake-up that it already has."""
-        task.latest_event = next(self._numbers)
+        task.wakeup_id = next(self._wakeup_ids)
         due_at = self.now + max(delay_s, TICK_S)
-        heapq.heappush(self._events, Wakeup(due_at, task.latest_event, task))
+        heapq.heappush(self._wakeups, Wakeup(due_at, task.wakeup_id, task))
 
     def sleep(self, seconds: float | None) -> None:
         """Suspend the current task until it is woken or `seconds`, if given, have passed."""
@@ -95,9 +95,9 @@ class Scheduler:
 
     def run_until(self, end: float) -> None:
         """Advance the clock to the time `end`, running every task that becomes due."""
-        while self._events and self._events[0].due_at <= end:
-            self.now, number, task = heapq.heappop(self._events)
-            if number != task.latest_event or not task.process.alive:
+        while self._wakeups and self._wakeups[0].due_at <= end:
+            self.now, wakeup_id, task = heapq.heappop(self._wakeups)
+            if wakeup_id != task.wakeup_id or not task.process.alive:
                 continue
             if task.process.paused_until > self.now:
                 self.wake(task, task.process.paused_until - self.now)
