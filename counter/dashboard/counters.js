@@ -38,7 +38,7 @@ function finishLoading(loaded) {
   showCounters();
   showSelection();
   // The total excludes windowed counters, so select one if there is nothing else.
-  const hasOnlyWindows = listRows.length > 0 && listRows.every(row => row.counter !== row.name);
+  const hasOnlyWindows = listRows.length > 0 && listRows.every(row => row.isWindowed);
   if (!selectedName && hasOnlyWindows) location.replace(`#${encodeName(listRows[0].name)}`);
 }
 
@@ -56,7 +56,8 @@ function groupCounters() {
   for (const row of groups.values()) {
     row.series.sort((one, other) => one.seconds - other.seconds);
     // Display the plain counter, or else the one with the widest windows.
-    row.counter = counterValues.has(row.name) ? row.name : row.series.at(-1).name;
+    row.isWindowed = !counterValues.has(row.name);
+    row.counter = row.isWindowed ? row.series.at(-1).name : row.name;
     row.value = counterValues.get(row.counter);
     row.trend = trendsByName.get(row.counter) ?? [];
     row.rate = computeRate(row.trend);
@@ -166,8 +167,7 @@ function fillRow(element, row) {
   setText(element.querySelector(".rate"), row.rate === 0 ? "–" : formatRate(row.rate));
 
   const count = formatCount(row.value);
-  const isWindow = row.counter !== row.name;
-  const period = isWindow ? [create("small", {}, row.series.at(-1).currentLabel), " "] : [];
+  const period = row.isWindowed ? [create("small", {}, row.series.at(-1).currentLabel), " "] : [];
   const cell = element.querySelector(".count");
   setChildren(cell, [...period, count.length > 30 ? formatCompact(Number(row.value)) : count]);
   cell.classList.toggle("long", count.length > 16);
@@ -190,6 +190,7 @@ async function loadHistory() {
   if (requested !== selectedName) return;
   selectedSamples = requested ? padHistory(response) : response.sum;
   trendsByName = collectTrends(response.latest);
+  if (counterValues.size > LONG_LIST_SIZE) updateValuesFromHistory(response.latest);
   const isLongList = trendsByName.size > LONG_LIST_SIZE;
   if (isLongList) setDue(loadHistory, Date.now() + LONG_HISTORY_INTERVAL_MS);
   showCounters();
@@ -214,11 +215,16 @@ function collectTrends(latest) {
     const padded = [...Array(RATE_STEPS - deltas.length).fill(0), ...deltas];
     const subtotals = trends.get(listedName);
     trends.set(listedName, padded.map((delta, index) => delta + (subtotals?.[index] ?? 0)));
-    // Long lists are rarely reloaded, so update them from the history.
-    const isPlain = name !== "" && listedName === name;
-    if (isPlain && counterValues.size > LONG_LIST_SIZE) counterValues.set(name, samples.at(-1));
   }
   return trends;
+}
+
+// Long lists are rarely reloaded, so their values are taken from the history in between.
+function updateValuesFromHistory(latest) {
+  for (const [name, samples] of Object.entries(latest)) {
+    const isTotal = name === "";
+    if (!isTotal && !name.includes("@")) counterValues.set(name, samples.at(-1));
+  }
 }
 
 function listDeltas(samples) {
