@@ -49,6 +49,11 @@ def test_token_permissions_are_enforced(node, token, read_status, write_status, 
     assert node.post("/increments", json=batch, headers=headers).status_code == write_status
 
 
+@pytest.mark.parametrize("token, status", [("writer", 404), ("shop", 403), ("reader", 403)])
+def test_forgetting_a_peer_requires_an_unrestricted_write_token(node, token, status):
+    assert node.post("/peers/unknown/forget", headers=bearer_headers(token)).status_code == status
+
+
 def test_missing_token_gets_a_challenge(node):
     response = node.get("/count")
     assert response.headers["WWW-Authenticate"] == 'Bearer realm="counter"'
