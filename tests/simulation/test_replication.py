@@ -272,13 +272,20 @@ def test_a_stopping_node_waits_for_dead_peers(network, trio, outage_s, unreplica
     assert trio[0].unreplicated == unreplicated
 
 
-def test_a_stopping_node_warns_if_only_dead_peers_have_its_increments(network, trio, caplog):
-    fill(trio[0], 7)
+@pytest.mark.parametrize("failure", ["crash", "hang"])
+def test_a_stopping_node_warns_if_only_failed_peers_have_its_increments(
+    network, trio, caplog, failure
+):
+    stopping, *peers = trio
+    fill(stopping, 7)
     network.run(1)
-    network.kill("h2:1")
-    network.kill("h3:1")
-    network.shut_down("h1:1")
-    assert "only lost or stopping peers have: count=7" in caplog.text
+    for peer in peers:
+        if failure == "crash":
+            network.kill(peer.address)
+        else:
+            peer.paused_until = NEVER
+    network.shut_down(stopping.address)
+    assert "or stopping peers have: count=7" in caplog.text
 
 
 def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, trio):
