@@ -80,6 +80,14 @@ def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monk
         assert node.get(path).json()["joining"]
 
 
+def test_a_node_that_stops_while_joining_does_not_claim_complete_counts(start_node):
+    node = start_node(peers=(UNREACHABLE,))
+    node.internals.replicator.drain(timeout_s=0)
+    assert node.get("/count").json()["joining"]
+    assert node.get("/count?fresh=true").status_code == 503
+    assert node.post("/increment?amount=0&max=30").status_code == 503
+
+
 def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
     """The first secret in a file signs messages, and all secrets are accepted."""
     old, new = "1", "2"
