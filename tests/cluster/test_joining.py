@@ -86,6 +86,7 @@ def test_progress_postpones_the_timeout():
 def test_a_node_that_its_seeds_reject_stays_unready():
     joiner = Joiner(error=PeerRejected())
     assert not joiner.is_ready(at=999)
+    assert not joiner.is_ready(at=999, pulled=["not-a-seed:1"])
     assert joiner.is_ready(at=999, pulled=["h1:1"])
 
 
