@@ -16,6 +16,7 @@ from counter.http.protocol import HttpError, overloaded, stopping
 
 OVERFLOW_SLOTS = 64  # these serve peers and health checks while every regular slot is busy
 STALL_S = 1.0  # a transfer that has taken this long is evicted first
+SHORTAGE_S = 60.0  # how long the stream limit stays reduced after a shortage
 
 # Unlike epoll, poll needs no file descriptor of its own.
 Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
@@ -84,12 +85,14 @@ class ConnectionTable:
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        # Guards the collections below, and is notified when a connection is removed. Sockets
+        # Guards the attributes below, and is notified when a connection is removed. Sockets
         # are closed only after removal, so whoever holds the lock may shut them down.
         self._lock = threading.Condition()
         self._open: dict[socket.socket, Connection] = {}  # includes evicted connections
         self._regular: set[Connection] = set()
         self._overflow: set[Connection] = set()
+        self._reduced_stream_limit = 0  # applies until _shortage_ends_at
+        self._shortage_ends_at = 0.0
 
     def __len__(self) -> int:
         return len(self._open)
@@ -123,18 +126,31 @@ class ConnectionTable:
         """Mark a connection as streaming.
 
         Raises:
-            HttpError: Streams, which are never evicted, already occupy 90% of the slots.
+            HttpError: Streams already occupy 90% of the slots, or as many as a recent shortage
+                has left them.
         """
         with self._lock:
             streams = sum(other.is_streaming for other in self._regular)
             if streams >= self._limit - self._limit // 10:
                 raise overloaded("too many open streams; raise --max-connections")
+            if streams >= self._reduced_stream_limit and monotonic() < self._shortage_ends_at:
+                raise overloaded("too many open streams for this node's thread or file limit")
             connection.is_streaming = True
 
-    def evict(self) -> None:
-        """Evict a waiting connection, if any, to free its thread and file descriptor."""
+    def shed_load(self) -> None:
+        """Free a thread and a file descriptor, because the operating system has run out.
+
+        This evicts a waiting connection. If there is none, it closes a tenth of the streams, and
+        keeps their clients from taking the slots back for SHORTAGE_S.
+        """
         with self._lock:
-            self._evict_from(self._regular)
+            if self._evict_from(self._regular) or monotonic() < self._shortage_ends_at:
+                return
+            if streams := [each for each in self._regular if each.is_streaming]:
+                self._reduced_stream_limit = len(streams) * 9 // 10
+                self._shortage_ends_at = monotonic() + SHORTAGE_S
+                for stream in streams[self._reduced_stream_limit :]:
+                    stream.interrupt(overloaded())
 
     def _evict_from(self, slots: set[Connection]) -> bool:
         victim = _choose_victim(slots, monotonic())

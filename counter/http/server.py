@@ -133,7 +133,8 @@ class Server(ThreadingHTTPServer):
             self._shed_load()
 
     def _shed_load(self) -> None:
-        self.connections.evict()
+        throttled_log.warning("out of threads or file descriptors; closing connections")
+        self.connections.shed_load()
         sleep(SHORTAGE_PAUSE_S)
 
     def shutdown_request(self, request: Any) -> None:

@@ -164,6 +164,21 @@ def test_server_recovers_from_a_thread_shortage(send, monkeypatch, error):
     assert read_status(send(make_request("/"))) == 200
 
 
+def test_streams_give_way_during_a_thread_shortage(send, monkeypatch):
+    """The operating system may run out of threads long before --max-connections is reached."""
+    streams = [send(make_request("/forever")) for _ in range(5)]
+    assert [read_status(stream) for stream in streams] == [200] * 5
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
+        assert send(b"").recv(999) == b""
+
+    wait_until(lambda: any(map(connections.is_readable, streams)))
+    [closed] = filter(connections.is_readable, streams)
+    assert closed.recv(999) == b""
+    assert read_status(send(make_request("/forever"))) == 503
+    assert read_status(send(make_request("/"))) == 200
+
+
 def test_stop_closes_idle_connections_and_rejects_partial_requests(server, send):
     idle = send(make_request("/"))
     assert read_status(idle) == 200
