@@ -34,3 +34,14 @@ def test_a_node_with_a_fast_clock_keeps_the_windows_of_an_imported_backup(networ
     fast = network.start("fast:1", file=DataFile(good.store.dump()))
     network.run(20)
     assert fast.store.value(SERIES, EPOCH_S) == 7
+
+
+def test_a_node_with_a_fast_clock_keeps_windows_that_a_known_peer_relays(network):
+    network.clock_errors.update({"relay:1": DAY_S, "fast:1": DAY_S})
+    relay = network.start("relay:1")
+    fast = network.start("fast:1", ["relay:1"])
+    network.run(2)
+    network.cut_links |= {("fast:1", "good:1"), ("good:1", "fast:1")}
+    network.start("good:1", ["relay:1"]).increment(SERIES, 7)
+    network.run(5)
+    assert [node.store.value(SERIES, EPOCH_S) for node in (relay, fast)] == [7, 7]
