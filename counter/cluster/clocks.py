@@ -113,25 +113,25 @@ class ClusterClock:
             log.info("peer clock changed: id=%s skew_s=%.1f", node_id, self.skew(node_id))
 
     def update(
-        self, active: Collection[str], dead_count: int, failing: Set[str] = frozenset()
+        self, voters: Collection[str], dead_count: int, failing: Set[str] = frozenset()
     ) -> None:
         """Recount the votes.
 
         Args:
-            active: The ids of the active peers. All other readings are discarded.
+            voters: The ids of the peers that may vote. All other readings are discarded.
             dead_count: The number of dead peers. They cannot vote, but count toward the cluster
                 size, since they may be the majority on the other side of a partition.
-            failing: The ids of the active peers that this node cannot reach. If it has never
-                read such a peer's clock, the peer is treated like a dead one.
+            failing: The ids of the active peers that this node cannot reach. Those without a
+                reading are treated like dead ones.
         """
         own = self.wall() - self.monotonic()
         with self._lock:
             was_known = self.is_known
             readings = self._peer_offsets.items()
             self._peer_offsets = {
-                peer_id: offset for peer_id, offset in readings if peer_id in active
+                peer_id: offset for peer_id, offset in readings if peer_id in voters
             }
-            self._possible_duplicates.intersection_update(active)
+            self._possible_duplicates.intersection_update(voters)
             previous = self._offset
             unread = failing - self._peer_offsets.keys()
             self._update_offset(own, absent=dead_count + len(unread))

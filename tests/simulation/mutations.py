@@ -119,7 +119,7 @@ MUTATIONS = {
     "cluster time is the median, not the local clock": Mutation(
         CLOCKS, "own if abs(own - median) < READING_ERROR_S else median", "own"
     ),
-    "only active peers vote on the time": Mutation(CLOCKS, " if peer_id in active", ""),
+    "only active peers vote on the time": Mutation(CLOCKS, " if peer_id in voters", ""),
     "the time is unknown while no majority agrees": Mutation(
         CLOCKS, "self.is_known = 2 * agreeing > len(votes)", "self.is_known = True"
     ),

@@ -133,6 +133,16 @@ def test_a_partitioned_node_keeps_cluster_time_when_its_clock_jumps(network, tri
     assert trio[0].has_correct_time
 
 
+def test_a_clock_that_can_no_longer_be_read_loses_its_vote(network):
+    network.clock_errors["h2:1"] = 1e6
+    node = network.start("h1:1")
+    network.start("h2:1", ["h1:1"])
+    network.wait_until(lambda: not node.knows_time)
+    network.cut_links.add(("h1:1", "h2:1"))  # h2 can still connect, so it stays active
+    network.clock_errors.clear()
+    network.wait_until(lambda: node.has_correct_time, timeout_s=2 * network.config.peer_timeout)
+
+
 def test_a_seed_that_is_waiting_for_its_own_seed_does_not_make_a_node_ready(network):
     first = network.start("h1:1")
     first.increment(amount=100)
