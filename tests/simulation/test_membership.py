@@ -114,6 +114,14 @@ def test_an_unusable_advertised_address_is_reported_and_bypassed(network, caplog
     assert "--advertise" in caplog.text
 
 
+def test_a_node_that_advertises_its_seeds_address_still_joins_and_warns(network, caplog):
+    """This happens when a configuration is copied from the first node."""
+    network.start("h1:1").increment()
+    network.start("h2:1", ["h1:1"], advertise="h1:1")
+    network.wait_until(network.counts_agree)
+    assert "another node responds at this node's address" in caplog.text
+
+
 def test_merging_two_established_clusters_logs_a_warning(network, trio, caplog):
     trio[0].increment()
     network.start("other:1").increment()
