@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from counter.cluster.joining import DISCOVERY_GRACE_S
-from counter.protocol.messages import JoinRequest, Member
+from counter.cluster.sync import NO_ACK
+from counter.protocol.messages import JoinRequest, Member, Phase, PullRequest
 from counter.protocol.rpc import Caller
 from tests.simulation.network import NEVER
 
@@ -130,6 +131,17 @@ def test_merging_two_established_clusters_logs_a_warning(network, trio, caplog):
     assert "merging two clusters" not in caplog.text
     network.start("bridge:1", ["h1:1", "other:1"])
     network.run(5)
+    assert "merging two clusters" in caplog.text
+
+
+def test_a_bridge_warns_even_before_it_has_received_either_clusters_counts(network, caplog):
+    clusters = [network.start("h1:1"), network.start("other:1")]
+    bridge = network.start("bridge:1")
+    for node in clusters:
+        node.increment()
+        ack = replace(NO_ACK, vector=node.store.vector(), phase=Phase.READY)
+        request = PullRequest(ack, wants_replica=False)
+        bridge.replicator.handle_pull(request, Caller(node.id, is_retry=False))
     assert "merging two clusters" in caplog.text
 
 
