@@ -60,19 +60,32 @@ class Rpc:
         return self._transport.send(address, hello, policy).sender
 
     def call(
-        self, address: str, node_id: str, request: Request[ResponseT], policy: RetryPolicy
+        self,
+        address: str,
+        node_id: str,
+        request: Request[ResponseT],
+        policy: RetryPolicy,
+        *,
+        sender: str | None = None,
     ) -> ResponseT:
         """Send a request to one particular node and wait for its response.
+
+        Args:
+            address: Where to send it, as HOST:PORT.
+            node_id: The id of the node that should receive it.
+            sender: The id to send it under; by default, this node's current one. The id changes
+                if the node finds that it is a fork.
 
         Raises:
             WrongPeer: A different node responded at that address.
             PeerError: The request failed despite the retries that `policy` allows.
         """
+        sender = sender or self.node_id
         highest_seen = 0
         # The peer declines a request as stale if a concurrent one overtook it or this machine
         # was restored from a snapshot. A second attempt with a higher number resolves both.
         for _ in range(2):
-            envelope = Envelope(self.node_id, node_id, self._next_number(highest_seen), request)
+            envelope = Envelope(sender, node_id, self._next_number(highest_seen), request)
             response = self._transport.send(address, envelope, policy)
             if response.sender != node_id:
                 raise WrongPeer("a different node responded")

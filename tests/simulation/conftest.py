@@ -6,8 +6,9 @@ from tests.simulation.network import simulated_network
 
 
 @pytest.fixture
-def network():
-    with simulated_network(seed=1) as network:
+def network(request):
+    """An empty network. Parametrize it indirectly to use other random seeds."""
+    with simulated_network(seed=getattr(request, "param", 1)) as network:
         yield network
 
 

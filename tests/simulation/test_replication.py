@@ -327,6 +327,7 @@ def restore_snapshot(network, original, increments_before=1):
     return copy
 
 
+@pytest.mark.parametrize("network", range(20), indirect=True)  # the pushes race with each other
 @pytest.mark.parametrize("size", [5, 20, 50])
 def test_a_restored_snapshot_gets_no_acks_for_reused_sequence_numbers(network, trio, size):
     copy = restore_snapshot(network, trio[0])
