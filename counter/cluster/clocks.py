@@ -47,6 +47,7 @@ class ClusterClock:
 
     Attributes:
         is_known: False while there is no way to tell which of the clocks are right.
+        has_been_stable: Whether a quorum has ever agreed on the time for STABLE_PERIOD_S.
     """
 
     def __init__(self, monotonic: Clock, wall: Clock, horizon: float = inf) -> None:
@@ -54,6 +55,7 @@ class ClusterClock:
         self.wall = wall
         self._lock = threading.Lock()  # guards writes to the attributes below
         self.is_known = wall() > EARLIEST_TIME
+        self.has_been_stable = False
         self._offset = wall() - monotonic()
         self._peer_offsets: dict[str, float] = {}  # keyed by node id
         # Peers that may have crashed and restarted as another voter; see record().
@@ -61,7 +63,7 @@ class ClusterClock:
         self._peer_has_agreed = False  # whether _offset comes from more than one clock
         self._has_quorum = False  # whether a majority of all members agrees, dead ones included
         self._horizon_offset = min(self._offset, horizon - monotonic())
-        # The last offset that was stable for a full period; see _advance_horizon().
+        # The horizon stays within MAX_SKEW_S of this offset; see _advance_horizon().
         self._trusted_offset = self._horizon_offset
         self._stable_period = StablePeriod(self._offset, monotonic())
 
@@ -154,7 +156,7 @@ class ClusterClock:
         self._has_quorum = 2 * agreeing > cluster_size
         if self._peer_has_agreed and not self._has_quorum:
             return  # keep the last agreed offset, so the monotonic clock advances the time
-        # With no earlier agreement to fall back on, a majority of the voters has to do.
+        # With no earlier agreement to fall back on, a majority of the voters is enough.
         self.is_known = 2 * agreeing > len(votes)
         self._peer_has_agreed = agreeing > 1 and self.is_known
         # Measurement noise must not put nodes with identical clocks in different windows.
@@ -183,6 +185,7 @@ class ClusterClock:
         period.lowest_offset = min(period.lowest_offset, self._offset)
         self._trusted_offset = min(self._trusted_offset, self._offset)
         if self.monotonic() - period.started_at >= STABLE_PERIOD_S:
+            self.has_been_stable = True
             self._trusted_offset = period.lowest_offset
             self._stable_period = StablePeriod(self._offset, self.monotonic())
         if agree(self._offset, self._trusted_offset):

@@ -1,4 +1,6 @@
-"""A node that starts with a fast clock must not expire the windows that it receives."""
+"""Nodes that start with a wrong clock must neither destroy windows nor stop them expiring."""
+
+import pytest
 
 from tests.simulation.network import EPOCH_S, DataFile
 
@@ -45,3 +47,15 @@ def test_a_node_with_a_fast_clock_keeps_windows_that_a_known_peer_relays(network
     network.start("good:1", ["relay:1"]).increment(SERIES, 7)
     network.run(5)
     assert [node.store.value(SERIES, EPOCH_S) for node in (relay, fast)] == [7, 7]
+
+
+def test_a_slow_newcomer_does_not_delay_expiry_on_established_nodes(network, trio, monkeypatch):
+    monkeypatch.setattr("counter.cluster.clocks.STABLE_PERIOD_S", 10)
+    network.run(20)
+    network.clock_errors["slow:1"] = -DAY_S
+    slow = network.start("slow:1", ["h1:1"])
+    network.run(2)
+    slow.increment()
+    network.wait_until(network.counts_agree)
+    for node in trio:
+        assert node.clock.horizon() == pytest.approx(network.true_time(), abs=1)
