@@ -126,8 +126,8 @@ class ConnectionTable:
         """Mark a connection as streaming.
 
         Raises:
-            HttpError: Streams already occupy 90% of the slots, or as many as a recent shortage
-                has left them.
+            HttpError: Streams already occupy 90% of the slots, or have reached the lower limit
+                that shed_load() set.
         """
         with self._lock:
             streams = sum(other.is_streaming for other in self._regular)
@@ -140,8 +140,9 @@ class ConnectionTable:
     def shed_load(self) -> None:
         """Free a thread and a file descriptor, because the operating system has run out.
 
-        This evicts a waiting connection. If there is none, it closes a tenth of the streams, and
-        keeps their clients from taking the slots back for SHORTAGE_S.
+        This evicts a waiting connection. If there is none, it closes a tenth of the streams,
+        rounded up. For the next SHORTAGE_S, their slots stay unavailable to streams, and no
+        further streams are closed.
         """
         with self._lock:
             if self._evict_from(self._regular) or monotonic() < self._shortage_ends_at:

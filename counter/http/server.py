@@ -320,6 +320,8 @@ class RequestHandler(BaseHTTPRequestHandler):
                     self.slot.enter(Phase.HANDLING)
                 elif self.slot.is_abandoned():
                     return
+                if self.slot.interruption:
+                    return
 
     def _write(self, data: bytes) -> None:
         self.slot.enter(Phase.WRITING)

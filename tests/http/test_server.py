@@ -15,9 +15,9 @@ from counter.http.server import Server
 from tests.helpers import DEADLINE_S, wait_until
 
 
-def idle_stream():
+def endless_stream(chunk):
     while True:
-        yield b""
+        yield chunk
         time.sleep(0.01)
 
 
@@ -30,7 +30,10 @@ def echo(head, connection):
                 return Response(200, (chunk for chunk in [b"", b"first ", b"second"]))
             case "/forever":
                 connection.reserve_stream()
-                return Response(200, idle_stream())
+                return Response(200, endless_stream(b""))
+            case "/busy":
+                connection.reserve_stream()
+                return Response(200, endless_stream(b"event"))
             case "/large":
                 return Response(200, bytes(2**25))  # larger than the socket buffers
         return Response(200, head.path.encode() + connection.read_body(100))
@@ -177,6 +180,16 @@ def test_streams_give_way_during_a_thread_shortage(send, monkeypatch):
     assert closed.recv(999) == b""
     assert read_status(send(make_request("/forever"))) == 503
     assert read_status(send(make_request("/"))) == 200
+
+
+def test_a_stream_that_is_never_idle_can_be_closed_too(server, send):
+    assert read_status(send(make_request("/busy"))) == 200
+
+    def has_shed_the_stream():
+        server.connections.shed_load()
+        return len(server.connections) == 0
+
+    wait_until(has_shed_the_stream)
 
 
 def test_stop_closes_idle_connections_and_rejects_partial_requests(server, send):
