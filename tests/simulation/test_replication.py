@@ -288,6 +288,14 @@ def test_a_stopping_node_warns_if_only_failed_peers_have_its_increments(
     assert "or stopping peers have: count=7" in caplog.text
 
 
+def test_a_node_without_a_drain_timeout_trusts_earlier_acks(network, trio, caplog):
+    fill(trio[0], 7)
+    network.run(3)
+    network.spawn(trio[0], lambda: trio[0].replicator.drain(timeout_s=0))
+    network.run(1)
+    assert "stopping with increments" not in caplog.text
+
+
 def test_a_fresh_read_includes_a_peer_that_leaves_in_the_middle_of_it(network, trio):
     def read():
         outcome = reader.replicator.pull_from_all(WAIT_TIMEOUT_S, ignore_dead=False)
