@@ -303,7 +303,7 @@ class Sender:
         self._rounds_started += 1
 
     def _send(self, batch: Batch, ends_at: float) -> list[Batch]:
-        """Send a batch, and return the batches to queue in its place: none if it was counted.
+        """Send a batch, and return those to queue in its place: none if counted or dropped.
 
         Raises:
             CounterError: The attempt failed, and the same batch should be retried.

@@ -128,7 +128,7 @@ def list_counts(request: Request) -> Response:
 
 
 def read_history(request: Request) -> Response:
-    """GET /history/NAME: return a counter's last hour, and the last minute of every counter."""
+    """GET /history/NAME: return a counter's last hour, and the last minute of busy ones."""
     history = request.app.history
     joining = joining_fields(request.app)
     fields = {
