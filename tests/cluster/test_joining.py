@@ -46,14 +46,13 @@ def test_a_node_without_seeds_is_ready_immediately():
     assert not Readiness(Seeds([]), 10.0, lambda: 0.0).is_joining
 
 
-@pytest.mark.parametrize("seed, pulled, grace_s", [("own:1", [], 2.0), ("h1:1", ["h1:1"], 0.0)])
-def test_a_node_that_is_its_own_only_seed_expects_to_be_discovered(
-    monkeypatch, seed, pulled, grace_s
-):
+@pytest.mark.parametrize("seed, pulled", [("own:1", []), ("h1:1", ["h1:1"])])
+def test_a_new_node_expects_to_be_discovered(monkeypatch, seed, pulled):
+    """Pulling from a seed proves nothing, because that seed may have just restarted too."""
     monkeypatch.setattr("counter.cluster.joining.DISCOVERY_GRACE_S", 3.0)
     joiner = Joiner([seed])
     assert joiner.is_ready(at=1.0, pulled=pulled)
-    assert joiner.readiness.remaining_grace_s() == grace_s
+    assert joiner.readiness.remaining_grace_s() == 2.0
 
 
 def test_a_node_is_ready_once_it_has_pulled_from_its_seeds_and_peers():
