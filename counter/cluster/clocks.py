@@ -13,7 +13,7 @@ process inherits the horizon along with its counts, from its data file or its pe
 import logging
 import statistics
 import threading
-from collections.abc import Collection, Set
+from collections.abc import Callable, Collection, Set
 from dataclasses import dataclass
 from math import inf
 
@@ -48,11 +48,13 @@ class ClusterClock:
     Attributes:
         is_known: False while there is no way to tell which of the clocks are right.
         has_been_stable: Whether a quorum has ever agreed on the time for STABLE_PERIOD_S.
+        on_inherit: Called at the end of inherit_horizon(), to save the new horizon.
     """
 
     def __init__(self, monotonic: Clock, wall: Clock, horizon: float = inf) -> None:
         self.monotonic = monotonic
         self.wall = wall
+        self.on_inherit: Callable[[], None] = lambda: None
         self._lock = threading.Lock()  # guards writes to the attributes below
         self.is_known = wall() > EARLIEST_TIME
         self.has_been_stable = False
@@ -84,6 +86,7 @@ class ClusterClock:
         with self._lock:
             self._horizon_offset = min(self._horizon_offset, horizon - self.monotonic())
             self._trusted_offset = min(self._trusted_offset, self._horizon_offset)
+        self.on_inherit()
 
     def skew(self, node_id: str) -> float:
         """Return how many seconds a peer's wall clock is ahead of ours, or 0 if unknown."""

@@ -1,5 +1,6 @@
 """Discovery, joining and peer authentication, with real nodes."""
 
+import contextlib
 import logging
 import socket
 import time
@@ -10,6 +11,7 @@ from counter.api import internal
 from counter.protocol.transport import Transport
 from counter.runtime.credentials import MIN_SECRET_BYTES
 from counter.runtime.logs import ThrottledLog
+from counter.storage.datafile import DataFile
 from tests.helpers import DEADLINE_S, UNREACHABLE, get_problem, wait_until, write_private
 
 
@@ -86,6 +88,17 @@ def test_a_node_that_stops_while_joining_does_not_claim_complete_counts(start_no
     assert node.get("/count").json()["joining"]
     assert node.get("/count?fresh=true").status_code == 503
     assert node.post("/increment?amount=0&max=30").status_code == 503
+
+
+def test_an_inherited_horizon_is_saved_no_later_than_the_next_increment(start_node, tmp_path):
+    """After a crash, a later horizon would expire the windows that arrived with this one."""
+    path = str(tmp_path / "counter.db")
+    node = start_node(data=path, heartbeat_interval=999, peer_timeout=9999)
+    yesterday = time.time() - 86_400
+    node.internals.clock.inherit_horizon(yesterday)
+    assert node.post("/increment?durable=true").json()["durable"]
+    with contextlib.closing(DataFile(path, cluster=None)) as file:
+        assert file.read_metadata()["horizon"] < yesterday + 3600
 
 
 def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
