@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from .changes import Cancellation
 from .containers import ExpiryQueue, HashIndex
-from .identifiers import Dot
+from .identifiers import IncrementId
 from .windows import expiry_time
 
 
@@ -44,7 +44,7 @@ class CancellationLog:
         self.summary = LogSummary(end=0, checksum=0)
         self._packed: list[bytes] = []  # serializing saves three quarters of the memory
         self._positions = array("q")  # the log position of each item in _packed
-        self._by_cancelled_dot = HashIndex()
+        self._by_cancelled_id = HashIndex()
         self._expiring_positions: ExpiryQueue[int] = ExpiryQueue()
 
     def __len__(self) -> int:
@@ -60,17 +60,17 @@ class CancellationLog:
         self.summary = LogSummary(position, checksum ^ _hash_cancellation(cancellation))
         self._packed.append(packed)
         self._positions.append(position)
-        self._by_cancelled_dot.add(cancellation.cancelled, packed)
+        self._by_cancelled_id.add(cancellation.cancelled, packed)
         expires_at = max(expiry_time(counter) for counter, _ in cancellation.batch)
         if expires_at < math.inf:
             self._expiring_positions.add(expires_at, position)
         return True
 
     def is_redundant(self, cancellation: Cancellation) -> bool:
-        """Return whether the log already cancels the same dot, no later than this one would.
+        """Return whether the log already cancels the same id, no later than this one would.
 
-        A cancellation takes effect once its `kept` dot has been applied, so one that names an
-        earlier dot of the same replica always takes effect first.
+        A cancellation takes effect once its `kept` id has been applied, so one that names an
+        earlier id of the same replica always takes effect first.
         """
         replica, sequence = cancellation.kept
         kept = self._kept_instead_of(cancellation.cancelled)
@@ -100,15 +100,15 @@ class CancellationLog:
             del self._positions[index]
             packed = self._packed.pop(index)
             cancellation = _unpack(packed)
-            self._by_cancelled_dot.remove(cancellation.cancelled, packed)
+            self._by_cancelled_id.remove(cancellation.cancelled, packed)
             end, checksum = self.summary
             self.summary = LogSummary(end, checksum ^ _hash_cancellation(cancellation))
             expired.append(cancellation)
         return expired
 
-    def _kept_instead_of(self, dot: Dot) -> list[Dot]:
-        candidates = map(_unpack, self._by_cancelled_dot.candidates(dot))
-        return [candidate.kept for candidate in candidates if candidate.cancelled == dot]
+    def _kept_instead_of(self, increment_id: IncrementId) -> list[IncrementId]:
+        candidates = map(_unpack, self._by_cancelled_id.candidates(increment_id))
+        return [candidate.kept for candidate in candidates if candidate.cancelled == increment_id]
 
 
 def _unpack(packed: bytes) -> Cancellation:

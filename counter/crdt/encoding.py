@@ -25,7 +25,7 @@ from .changes import (
     IdempotencyRecord,
     Reset,
 )
-from .identifiers import MAX_SEQUENCE, SESSION, Dot, Replica, is_replica
+from .identifiers import MAX_SEQUENCE, SESSION, IncrementId, Replica, is_replica
 from .windows import is_stored_name
 
 MAX_UNIX_TIME = 1e12
@@ -53,8 +53,8 @@ def decode_change(fields: Any) -> Change:
 def _decode_cancellation(cancelled: Any, kept: Any, batch: Any) -> Cancellation:
     if cancelled == kept:
         raise ValueError("an increment cannot cancel itself")
-    replica, sequence = _decode_dot(*cancelled)
-    return Cancellation((replica, sequence), _decode_dot(*kept), _decode_batch(batch, sequence))
+    replica, sequence = _decode_id(*cancelled)
+    return Cancellation((replica, sequence), _decode_id(*kept), _decode_batch(batch, sequence))
 
 
 def _decode_delta(
@@ -132,7 +132,7 @@ def _decode_entry(sequence: Any, total: Any) -> Entry:
     return sequence, _decode_integer(total, -maximum, maximum)
 
 
-def _decode_dot(replica: Any, sequence: Any) -> Dot:
+def _decode_id(replica: Any, sequence: Any) -> IncrementId:
     return _decode_replica(replica), _decode_integer(sequence, 1, MAX_SEQUENCE)
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from counter.crdt.changes import Change, Delta
 from counter.crdt.errors import KeyReused, NotCounted
-from counter.crdt.identifiers import MAX_SEQUENCE, Dot, Key, Replica, SessionKey
+from counter.crdt.identifiers import MAX_SEQUENCE, IncrementId, Key, Replica, SessionKey
 from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_BOUNDS, Bounds
 from counter.crdt.windows import parse_series, resolve_name
 from tests.simulation import internals
@@ -45,7 +45,7 @@ class Request:
         sent_at: The virtual time of the first attempt.
         is_withdrawn: The client saw a rejection and advanced its session. A copy that a proxy
             had sent earlier may still have been counted.
-        dots: The batch's last dot, for each time that a node counted the request.
+        ids: The batch's last id, for each time that a node counted the request.
     """
 
     amounts: dict[str, int]
@@ -54,7 +54,7 @@ class Request:
     key: Key | None = None
     bounds: Bounds = NO_BOUNDS
     is_withdrawn: bool = False
-    dots: set[Dot] = field(default_factory=set)
+    ids: set[IncrementId] = field(default_factory=set)
 
     @property
     def home(self) -> Replica | None:
@@ -64,8 +64,8 @@ class Request:
         _session_id, home = self.key.session.split("/")
         return home
 
-    def was_counted_at_home(self, dot: Dot) -> bool:
-        replica, _sequence = dot
+    def was_counted_at_home(self, increment_id: IncrementId) -> bool:
+        replica, _sequence = increment_id
         return replica == self.home
 
 
@@ -74,7 +74,7 @@ class Increment:
     """One counter's part of a request, as counted by one node.
 
     Attributes:
-        last_dot: The last dot of the batch that contains this increment.
+        last_id: The last id of the batch that contains this increment.
         erases: For a reset, the increments that it erases.
         builds_on: For a reset, the earlier resets that all of the node's peers had applied.
     """
@@ -82,9 +82,9 @@ class Increment:
     counter: str
     amount: int
     request: Request
-    last_dot: Dot
-    erases: set[Dot]
-    builds_on: set[Dot]
+    last_id: IncrementId
+    erases: set[IncrementId]
+    builds_on: set[IncrementId]
 
 
 class Clients:
@@ -96,7 +96,7 @@ class Clients:
         self._network = network
         self._random = rng
         self._running_nodes = running_nodes
-        self._increments: dict[Dot, Increment] = {}
+        self._increments: dict[IncrementId, Increment] = {}
         self._keyed: list[Request] = []
         self._idle_sessions: list[SessionKey] = []  # each session's next key
 
@@ -146,12 +146,12 @@ class Clients:
                 self._send(request)  # a proxy gets no response, and silently retries
             home = self._find_home_node(request)
             if home and rng.random() < HOME_RATE:
-                dot = self._send(request, home)
+                increment_id = self._send(request, home)
             else:
-                dot = self._send(request)
+                increment_id = self._send(request)
             if rng.random() < LOST_RESPONSE_RATE:
                 continue  # the response is lost and the client gives up, ending the session
-            self._update_sessions(request, dot)
+            self._update_sessions(request, increment_id)
 
     def reset_everywhere(self) -> None:
         """Reset one counter on all nodes at the same moment."""
@@ -167,20 +167,20 @@ class Clients:
         homes = (node for node in self._running_nodes() if node.store.replica == request.home)
         return next(homes, None)
 
-    def _update_sessions(self, request: Request, dot: Dot | None) -> None:
-        """Apply the session rules to a response. `dot` is None if the request was rejected.
+    def _update_sessions(self, request: Request, increment_id: IncrementId | None) -> None:
+        """Apply the session rules to a response. `increment_id` is None if the request was rejected.
 
         A session advances if its request was rejected or was counted at home. A request that
         was counted anywhere else starts a new session, whose home is the replica that counted it.
         """
-        if dot is None:
+        if increment_id is None:
             if isinstance(request.key, SessionKey):
                 request.is_withdrawn = True
                 self._advance_session(request.key)
-        elif request.was_counted_at_home(dot):
+        elif request.was_counted_at_home(increment_id):
             self._advance_session(request.key)
         else:
-            replica, _sequence = dot
+            replica, _sequence = increment_id
             self._start_session(home=replica)
 
     def _advance_session(self, key: SessionKey) -> None:
@@ -203,7 +203,7 @@ class Clients:
             self._keyed.append(request)
         return request
 
-    def _send(self, request: Request, node: Node | None = None) -> Dot | None:
+    def _send(self, request: Request, node: Node | None = None) -> IncrementId | None:
         """Deliver a request, by default to a random node. Return None if it is rejected."""
         if node is None and (nodes := self._running_nodes()):
             node = self._random.choice(nodes)
@@ -219,40 +219,40 @@ class Clients:
             else:
                 result = store.increment_many(request.amounts, now, request.key, request.bounds)
         except KeyReused:
-            assert not any(map(store.has_applied, request.dots)), "a retry was not recognized"
+            assert not any(map(store.has_applied, request.ids)), "a retry was not recognized"
             return None
         except NotCounted:
             return None
         if result.is_replay:
-            assert result.dot in request.dots, "a request was mistaken for another"
+            assert result.id in request.ids, "a request was mistaken for another"
         else:
-            assert not any(map(store.has_applied, request.dots)), "a retry was counted again"
+            assert not any(map(store.has_applied, request.ids)), "a retry was counted again"
             assert not request.is_reset or result.values == request.amounts, "a reset failed"
-            self._record(node, request, result.dot)
+            self._record(node, request, result.id)
             node.push_soon()
-        return result.dot
+        return result.id
 
     # The oracle.
 
-    def _record(self, node: Node, request: Request, last_dot: Dot) -> None:
+    def _record(self, node: Node, request: Request, last_id: IncrementId) -> None:
         """Remember the increments that a node has just created for a request."""
-        request.dots.add(last_dot)
-        erases: set[Dot] = set()
-        builds_on: set[Dot] = set()
+        request.ids.add(last_id)
+        erases: set[IncrementId] = set()
+        builds_on: set[IncrementId] = set()
         if request.is_reset:
             stable = internals.stable_vector(node)
-            for dot, earlier in self._applied(node).items():
+            for increment_id, earlier in self._applied(node).items():
                 if earlier.counter in request.amounts:
-                    erases |= {dot, *earlier.erases}
+                    erases |= {increment_id, *earlier.erases}
                     builds_on |= earlier.builds_on
-                    if earlier.request.is_reset and covers(stable, dot):
-                        builds_on.add(dot)
-        replica, last = last_dot
+                    if earlier.request.is_reset and covers(stable, increment_id):
+                        builds_on.add(increment_id)
+        replica, last = last_id
         first = last - len(request.amounts) + 1
         for sequence, (name, amount) in enumerate(request.amounts.items(), first):
-            assert (replica, sequence) not in self._increments, "a dot was issued twice"
+            assert (replica, sequence) not in self._increments, "an id was issued twice"
             counter = resolve_name(name, node.now())
-            increment = Increment(counter, amount, request, last_dot, erases, builds_on)
+            increment = Increment(counter, amount, request, last_id, erases, builds_on)
             self._increments[replica, sequence] = increment
 
     def would_count_twice(self, changes: Iterable[Change]) -> bool:
@@ -263,9 +263,9 @@ class Clients:
         deltas = [change for change in changes if isinstance(change, Delta)]
         saved = {(record.replica, record.key) for delta in deltas for record in delta.records}
         for request in self._keyed:
-            if len(request.dots) > 1 and request.sent_at < self._network.now - KEY_WINDOW_S:
+            if len(request.ids) > 1 and request.sent_at < self._network.now - KEY_WINDOW_S:
                 key = request.key.session if isinstance(request.key, SessionKey) else request.key
-                if any((replica, key) in saved for replica, _ in request.dots):
+                if any((replica, key) in saved for replica, _ in request.ids):
                     return True
         return False
 
@@ -282,44 +282,52 @@ class Clients:
         expected = {counter: values[counter] for counter in actual}
         assert actual == expected, f"got {actual}, expected {expected}"
 
-    def _expected_values(self, node: Node, applied: Mapping[Dot, Increment]) -> Counter[str]:
+    def _expected_values(
+        self, node: Node, applied: Mapping[IncrementId, Increment]
+    ) -> Counter[str]:
         """Sum the applied increments that are neither erased nor duplicates, by counter."""
         duplicates = self._duplicates(node)
-        erased = {dot for increment in applied.values() for dot in increment.erases}
+        erased = {
+            increment_id for increment in applied.values() for increment_id in increment.erases
+        }
         values: Counter[str] = Counter()
-        competing_resets: defaultdict[str, list[Dot]] = defaultdict(list)
-        for dot, increment in applied.items():
-            if dot in erased or increment.last_dot in duplicates:
+        competing_resets: defaultdict[str, list[IncrementId]] = defaultdict(list)
+        for increment_id, increment in applied.items():
+            if increment_id in erased or increment.last_id in duplicates:
                 continue
             if not increment.request.is_reset:
                 values[increment.counter] += increment.amount
             elif increment.amount != 0:  # a reset to 0 erases, but has no value to compete with
-                competing_resets[increment.counter].append(dot)
-        # The remaining resets of a counter are concurrent. The one with the highest dot wins.
-        for counter, dots in competing_resets.items():
-            winner = applied[max(dots)]
+                competing_resets[increment.counter].append(increment_id)
+        # The remaining resets of a counter are concurrent. The one with the highest id wins.
+        for counter, ids in competing_resets.items():
+            winner = applied[max(ids)]
             values[counter] += winner.amount
         return values
 
-    def _applied(self, node: Node) -> dict[Dot, Increment]:
+    def _applied(self, node: Node) -> dict[IncrementId, Increment]:
         vector = node.store.vector()
-        return {dot: each for dot, each in self._increments.items() if covers(vector, dot)}
+        return {
+            increment_id: each
+            for increment_id, each in self._increments.items()
+            if covers(vector, increment_id)
+        }
 
-    def _duplicates(self, node: Node) -> set[Dot]:
-        """Return the last dots of the batches that must not count on a node."""
+    def _duplicates(self, node: Node) -> set[IncrementId]:
+        """Return the last ids of the batches that must not count on a node."""
         store = node.store
-        duplicates: set[Dot] = set()
-        withdrawn: set[Dot] = set()
+        duplicates: set[IncrementId] = set()
+        withdrawn: set[IncrementId] = set()
         for request in self._keyed:
-            if len(request.dots) > 1:
-                copies = set(filter(store.has_applied, request.dots))
+            if len(request.ids) > 1:
+                copies = set(filter(store.has_applied, request.ids))
                 if copies:
-                    # The home's copy is kept, or else the one with the smallest dot.
+                    # The home's copy is kept, or else the one with the smallest id.
                     home_copies = set(filter(request.was_counted_at_home, copies))
                     kept = min(home_copies or copies)
                     duplicates |= copies - {kept}
             if request.is_withdrawn:
-                withdrawn |= request.dots
+                withdrawn |= request.ids
         if withdrawn:
             # A withdrawn request may count once or not at all, so follow the node's decision.
             cancellations, _ = store.cancellations_after(0, MAX_SEQUENCE)
@@ -328,13 +336,13 @@ class Clients:
         return duplicates
 
 
-def covers(vector: Mapping[Replica, int], dot: Dot) -> bool:
-    """Return whether a version vector includes a dot."""
-    replica, sequence = dot
+def covers(vector: Mapping[Replica, int], increment_id: IncrementId) -> bool:
+    """Return whether a version vector includes an id."""
+    replica, sequence = increment_id
     return sequence <= vector.get(replica, 0)
 
 
-def unpredictable_counters(applied: Mapping[Dot, Increment]) -> set[str]:
+def unpredictable_counters(applied: Mapping[IncrementId, Increment]) -> set[str]:
     """Return the counters whose values the oracle cannot derive from the applied increments.
 
     A reset omits the baselines of earlier resets that all peers have applied. A node that joined
