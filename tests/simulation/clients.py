@@ -168,7 +168,7 @@ class Clients:
         return next(homes, None)
 
     def _update_sessions(self, request: Request, increment_id: IncrementId | None) -> None:
-        """Apply the session rules to a response. `increment_id` is None if the request was rejected.
+        """Apply the session rules to a response, which has no id if the request was rejected.
 
         A session advances if its request was rejected or was counted at home. A request that
         was counted anywhere else starts a new session, whose home is the replica that counted it.
