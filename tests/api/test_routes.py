@@ -98,7 +98,10 @@ def test_body_is_limited_to_64_kib(node, size, status):
     ],
 )
 def test_request_is_rejected_before_its_body_is_read(start_node, tmp_path, line, header, status):
-    node = start_node(token_file=write_private(tmp_path / "tokens", "write secret"))
+    node = start_node(
+        token_file=write_private(tmp_path / "tokens", "write secret"),
+        secret_file=write_private(tmp_path / "secret", "s" * 32),
+    )
     head = [f"{line} HTTP/1.1", "Host: localhost", header, "Content-Length: 2000000"]
     head += ["Expect: 100-continue", "", ""]
     with connect(node) as client:

@@ -3,7 +3,8 @@
 import pytest
 
 from counter.api.tokens import Tokens
-from tests.helpers import write_private
+from counter.runtime.config import parse_arguments
+from tests.helpers import run_node, wait_until, write_private
 
 TOKENS = """
 read  reader
@@ -52,6 +53,29 @@ def test_token_permissions_are_enforced(node, token, read_status, write_status, 
 @pytest.mark.parametrize("token, status", [("writer", 404), ("shop", 403), ("reader", 403)])
 def test_forgetting_a_peer_requires_an_unrestricted_write_token(node, token, status):
     assert node.post("/peers/unknown/forget", headers=bearer_headers(token)).status_code == status
+
+
+@pytest.mark.parametrize("options", [[], ["--insecure"]])
+def test_tokens_and_seeds_require_peer_authentication(options, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        parse_arguments(["--token-file=tokens", "--peers=box1:8080", *options])
+    assert "--secret-file" in capsys.readouterr().err
+
+
+def test_node_without_a_secret_rejects_peers(node):
+    response = node.post("/internal/pull", headers=bearer_headers("writer"))
+    assert response.status_code == 403
+    assert "--secret-file" in response.json()["detail"]
+
+
+def test_node_without_a_secret_ignores_the_peers_in_its_data_file(
+    start_node, token_file, tmp_path
+):
+    data = str(tmp_path / "data")
+    with run_node(data=data, peers=(start_node().address,)) as node:
+        wait_until(node.list_active_peers)
+    node = start_node(data=data, token_file=str(token_file))
+    assert node.get("/peers", headers=bearer_headers("writer")).json()["peers"] == []
 
 
 def test_missing_token_gets_a_challenge(node):
