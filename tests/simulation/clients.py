@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from counter.crdt.changes import Change, Delta
 from counter.crdt.errors import KeyReused, NotCounted
 from counter.crdt.identifiers import MAX_SEQUENCE, IncrementId, Key, Replica, SessionKey
-from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_BOUNDS, Bounds
+from counter.crdt.limits import Bounds
+from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_OPTIONS, WriteOptions
 from counter.crdt.windows import parse_series, resolve_name
 from tests.simulation import internals
 from tests.simulation.network import Network, Node
@@ -52,7 +53,7 @@ class Request:
     sent_at: float
     is_reset: bool = False
     key: Key | None = None
-    bounds: Bounds = NO_BOUNDS
+    options: WriteOptions = NO_OPTIONS
     is_withdrawn: bool = False
     ids: set[IncrementId] = field(default_factory=set)
 
@@ -141,7 +142,7 @@ class Clients:
             else:  # a client without a session uses an ordinary key
                 request = self._new_request(f"first-{len(self._keyed)}")
             if rng.random() < BOUNDED_RATE:
-                request.bounds = Bounds(maximum=10)
+                request.options = WriteOptions(bounds=Bounds(maximum=10))
             if rng.random() < PROXY_RETRY_RATE:
                 self._send(request)  # a proxy gets no response, and silently retries
             home = self._find_home_node(request)
@@ -217,7 +218,7 @@ class Clients:
                 [(name, value)] = request.amounts.items()
                 result = store.reset(name, value, now, request.key)
             else:
-                result = store.increment_many(request.amounts, now, request.key, request.bounds)
+                result = store.increment_many(request.amounts, now, request.key, request.options)
         except KeyReused:
             assert not any(map(store.has_applied, request.ids)), "a retry was not recognized"
             return None
