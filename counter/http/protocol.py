@@ -22,7 +22,13 @@ TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 # Non-ASCII targets are accepted because many clients send UTF-8 without percent-encoding it.
 REQUEST_LINE = re.compile(rf"({TOKEN}) ([!-~\x80-\xff]+) (HTTP/[0-9]\.[0-9])\r\n")
 HEADER_LINE = re.compile(rf"({TOKEN}):([\t -~\x80-\xff]*)\r\n")
-CHUNK_SIZE_LINE = re.compile(r"([0-9A-Fa-f]{1,15})(?:;[\t -~\x80-\xff]*)?\r\n")
+QUOTED_STRING = r'"(?:[\t !#-\[\]-~\x80-\xff]|\\[\t -~\x80-\xff])*"'
+CHUNK_EXTENSION = rf"[\t ]*;[\t ]*{TOKEN}(?:[\t ]*=[\t ]*(?:{TOKEN}|{QUOTED_STRING}))?"
+CHUNK_SIZE_LINE = re.compile(rf"([0-9A-Fa-f]{{1,15}})(?:{CHUNK_EXTENSION})*\r\n")
+# RFC 3986 also allows a comma in a name, but that is how a proxy joins two Host headers.
+HOST_NAME = r"(?:[\w.~!$&'()*+;=-]|%[0-9A-Fa-f]{2})*"
+IPV6_LITERAL = r"\[[0-9A-Fa-f:.]+(?:%[\w.~-]+)?\]"
+HOST = re.compile(rf"(?:{HOST_NAME}|{IPV6_LITERAL})(?::[0-9]*)?", re.ASCII)
 ABSOLUTE_URL = re.compile(r"https?://([^/?]*)/?(.*)", re.IGNORECASE)
 INVALID_ESCAPE = re.compile("%(?![0-9A-Fa-f]{2})")
 
@@ -35,6 +41,7 @@ SINGLETON_HEADERS = {
     "origin",
     "transfer-encoding",
 }
+LIST_PARAMETERS = {"after"}  # the only query parameters that may be repeated
 
 Headers = tuple[tuple[str, str], ...]
 Stream = Generator[bytes, None, None]
@@ -151,6 +158,7 @@ def read_head(request_line: bytes, rfile: BufferedIOBase) -> RequestHead:
         except UnicodeDecodeError:
             raise HttpError(400, "the URL must be UTF-8") from None
     if target[0] != "/" and (url := ABSOLUTE_URL.match(target)):  # RFC 9112 section 3.2.2
+        _check_host_syntax(url[1])
         headers["host"], target = url[1], f"/{url[2]}"
     path, _, query = target.partition("?")
     length = _parse_content_length(headers)
@@ -177,7 +185,15 @@ def _parse_header(line: bytes) -> tuple[str, str]:
     match = HEADER_LINE.fullmatch(line.decode("latin-1"))
     if match is None:
         raise HttpError(400, "malformed header: send NAME: VALUE and CRLF")
-    return match[1].lower(), match[2].strip(" \t")
+    name, value = match[1].lower(), match[2].strip(" \t")
+    if name == "host":
+        _check_host_syntax(value)
+    return name, value
+
+
+def _check_host_syntax(host: str) -> None:
+    if not HOST.fullmatch(host):
+        raise HttpError(400, "malformed host: send a name or an IP address, and optionally :PORT")
 
 
 def _parse_content_length(headers: Mapping[str, str]) -> int | None:
@@ -227,7 +243,7 @@ class BodyReader:
     def _read_chunk_size(self) -> int:
         match = CHUNK_SIZE_LINE.fullmatch(self._read_line())
         if match is None:
-            raise HttpError(400, "malformed chunk: send its size in hexadecimal and CRLF")
+            raise HttpError(400, "malformed chunk: send HEXSIZE[;NAME[=VALUE]] and CRLF")
         return int(match[1], 16)
 
     def _read_line(self) -> str:
@@ -261,21 +277,24 @@ def percent_decode(text: str) -> str:
 
 
 def parse_query(query: str, allowed: Collection[str]) -> dict[str, str]:
-    """Decode a non-empty query string into {name: value}.
+    """Decode a query string into {name: value}, joining the values of a list with commas.
 
     Raises:
-        HttpError: A parameter is malformed, repeated or not in `allowed`.
+        HttpError: A parameter is malformed, not in `allowed`, or repeated without being a list.
     """
     parameters: dict[str, str] = {}
-    for pair in query.replace("+", " ").split("&"):
+    for pair in filter(None, query.replace("+", " ").split("&")):
         encoded_name, _, value = pair.partition("=")
         name = percent_decode(encoded_name)
         if name not in allowed:
             names = ", ".join(allowed) or "none"
             raise HttpError(400, f"unknown query parameter {name[:100]}; supported: {names}")
         if name in parameters:
-            raise HttpError(400, f"the query parameter {name} was sent more than once")
-        parameters[name] = percent_decode(value)
+            if name not in LIST_PARAMETERS:
+                raise HttpError(400, f"the query parameter {name} was sent more than once")
+            parameters[name] += f",{percent_decode(value)}"
+        else:
+            parameters[name] = percent_decode(value)
     return parameters
 
 

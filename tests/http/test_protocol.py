@@ -33,6 +33,8 @@ VALID_INPUTS = [
         [("GET", "/a", b""), ("HEAD", "/b", b"")],
     ),
     ("GET /über HTTP/1.1\r\nHost: a\r\n\r\n".encode(), [("GET", "/über", b"")]),
+    (b"GET / HTTP/1.1\r\nHost: [::1]:80\r\n\r\n", [("GET", "/", b"")]),
+    (CHUNKED + b'0 ; a;b = "c; \\"d"\r\n\r\n', [("POST", "/increment/visits?amount=2", b"")]),
     (b"GET http://a:80 HTTP/1.1\r\nHost: a\r\n\r\n", [("GET", "/", b"")]),
     (b"GET HTTPS://a/b?c HTTP/1.1\r\nHost: a\r\n\r\n", [("GET", "/b?c", b"")]),
 ]
@@ -50,6 +52,11 @@ INVALID_INPUTS = {
     b"GET / HTTP/1.1\r\nHost: a\r\n folded: b\r\n\r\n": 400,
     b"GET / HTTP/1.1\n": 400,  # LF without CR, rejected before the head is complete
     b"GET / HTTP/1.1\r\nHost: a\n": 400,
+    b"GET / HTTP/1.1\r\nHost: a,b\r\n\r\n": 400,
+    b"GET / HTTP/1.1\r\nHost: a/b\r\n\r\n": 400,
+    b"GET / HTTP/1.1\r\nHost: a:80:80\r\n\r\n": 400,
+    b"GET / HTTP/1.1\r\nHost: [::1\r\n\r\n": 400,
+    b"GET http://user@a/ HTTP/1.1\r\nHost: a\r\n\r\n": 400,
     b"GET /\xff HTTP/1.1\r\nHost: a\r\n\r\n": 400,
     b"GET / HTTP/2.0\r\nHost: a\r\n\r\n": 505,
     GET + b"Content-Length: 10001\r\n\r\n": 413,
@@ -63,7 +70,11 @@ INVALID_INPUTS = {
     CHUNKED + b"5\n": 400,
     CHUNKED + b"5 \r\n": 400,
     CHUNKED + b"-5\r\n": 400,
-    CHUNKED + b"5;a\0\r\n": 400,
+    CHUNKED + b"0;a\0\r\n\r\n": 400,
+    CHUNKED + b"0;\r\n\r\n": 400,
+    CHUNKED + b"0;a=\r\n\r\n": 400,
+    CHUNKED + b"0;a b\r\n\r\n": 400,
+    CHUNKED + b'0;a="open\r\n\r\n': 400,
     CHUNKED + b"5\r\nhello!\r\n": 400,
     CHUNKED + b"0\r\nA : b\r\n": 400,
     CHUNKED + b"%x\r\n" % (MAX_BODY_BYTES + 1): 413,
@@ -210,6 +221,8 @@ KNOWN_DIFFERENCES = [
     rb"transfer-encoding:.*\r\n(.+\r\n)*content-length:",
     rb"HTTP/1\.0\r\n(.+\r\n)*transfer-encoding:",
     rb"[0-9a-f][\t ]+\r\n",  # blanks after the size of a chunk
+    rb"host:(?! ?(\w*|\[::1])(:[0-9]*)?\r)|://(?!\w*(:[0-9]*)?[/? ])",  # malformed hosts
+    rb"\n[0-9a-f]+[\t ]*;(?!a=b\r)",  # malformed chunk extensions
     rb"expect:(?! 100-continue\r)",  # other expectations
     # h11 rejects, and this server accepts:
     rb"[\x80-\xff]",  # UTF-8 in a path
@@ -236,4 +249,4 @@ def test_parser_agrees_with_h11_on_mutated_requests(seed, count):
         else:
             assert requests == expected, data
             compared += 1
-    assert compared > count / 3
+    assert compared > count / 4
