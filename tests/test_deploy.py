@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -15,23 +14,12 @@ import pytest
 import yaml
 
 from counter.runtime.config import parse_arguments
-from tests.helpers import write_private
+from tests.helpers import run_program, write_private
 
 PROJECT = Path(__file__).parents[1]
 DEPLOY = PROJECT / "deploy"
 OVERLAYS = ["base", "data", "tls"]
 TLS_OPTIONS = {"--tls-cert", "--tls-key", "--tls-ca", "--token-file"}
-
-
-def run(*command, **options):
-    """Run a program and return its output. Outside CI, skip the test if it is missing."""
-    if not os.environ.get("CI") and shutil.which(command[0]) is None:
-        pytest.skip(f"{command[0]} is not installed")
-    result = subprocess.run(
-        [str(part) for part in command], capture_output=True, text=True, timeout=60, **options
-    )
-    assert result.returncode == 0, result.stdout + result.stderr
-    return result.stdout + result.stderr
 
 
 def read_yaml(name):
@@ -87,7 +75,7 @@ def test_manifest_options_are_valid(name, options, tmp_path):
 @pytest.mark.parametrize("overlay", OVERLAYS)
 def test_kubernetes_accepts_an_overlay(overlay):
     kubernetes_validate = pytest.importorskip("kubernetes_validate")
-    built = run("kubectl", "kustomize", DEPLOY / "kubernetes" / overlay)
+    built = run_program("kubectl", "kustomize", DEPLOY / "kubernetes" / overlay)
     resources = {}
     for resource in yaml.safe_load_all(built):
         kubernetes_validate.validate(resource, "1.33", strict=True)
@@ -101,8 +89,8 @@ def test_systemd_accepts_the_unit(tmp_path):
     unit = (DEPLOY / "counter-server.service").read_text()
     path = tmp_path / "counter-server.service"
     path.write_text(unit.replace("/opt/counter-server/bin/counter-server", sys.executable))
-    assert str(path) not in run("systemd-analyze", "verify", "--man=no", path)
-    run("systemd-analyze", "security", "--offline=yes", "--threshold=20", path)
+    assert str(path) not in run_program("systemd-analyze", "verify", "--man=no", path)
+    run_program("systemd-analyze", "security", "--offline=yes", "--threshold=20", path)
 
 
 @pytest.mark.heavy
@@ -110,7 +98,7 @@ def test_systemd_accepts_the_unit(tmp_path):
 def test_compose_accepts_its_files(name):
     pytest.importorskip("check_jsonschema")
     schema = ["--builtin-schema", "vendor.compose-spec"]
-    run(sys.executable, "-m", "check_jsonschema", *schema, DEPLOY / name)
+    run_program(sys.executable, "-m", "check_jsonschema", *schema, DEPLOY / name)
 
 
 # The image. These tests follow the Dockerfile's steps without Docker.
@@ -129,10 +117,10 @@ def environment(tmp_path_factory):
     for line in (PROJECT / ".dockerignore").read_text().splitlines():
         if line.startswith("!"):  # The file excludes everything, then lists what to include.
             for path in PROJECT.glob(line.removeprefix("!")):
-                run("cp", "-r", path, context)
+                run_program("cp", "-r", path, context)
     packages = tmp_path_factory.mktemp("packages")
     options = ["--no-deps", "--no-build-isolation", "--target", packages]
-    run(sys.executable, "-m", "pip", "install", *options, context)
+    run_program(sys.executable, "-m", "pip", "install", *options, context)
     search_path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     return {**os.environ, "PATH": search_path, "PYTHONPATH": str(packages)}
 
@@ -165,13 +153,15 @@ def start_container(environment, tmp_path):
 @pytest.mark.heavy
 def test_container_with_tls_is_healthy(start_container, environment, tmp_path):
     new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key"]
-    run("openssl", "req", "-x509", "-subj", "/CN=node1", *new_key, "-out", "crt", cwd=tmp_path)
+    run_program(
+        "openssl", "req", "-x509", "-subj", "/CN=node1", *new_key, "-out", "crt", cwd=tmp_path
+    )
     with socket.create_server(("127.0.0.1", 0)) as server:
         _, port = server.getsockname()
     _, pid = start_container("--port", str(port), "--tls-cert", "crt", "--tls-key", "key")
     _, _, check = read_instruction("HEALTHCHECK").partition(" CMD ")
     check = check.replace("/proc/1/", f"/proc/{pid}/").replace(" check ", " check --wait 60 ")
-    output = run("sh", "-c", check, env=environment, cwd=tmp_path)
+    output = run_program("sh", "-c", check, env=environment, cwd=tmp_path)
     assert output == '{"status": "ready", "alone": true}\n'
 
 
@@ -232,7 +222,7 @@ def test_each_alert_fires_for_its_fault(tmp_path):
     tests = [make_alert_test(alert, faults) for alert, faults in FAULTS.items()]
     path = tmp_path / "tests.yaml"
     path.write_text(json.dumps({"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": tests}))
-    run("promtool", "test", "rules", path)
+    run_program("promtool", "test", "rules", path)
 
 
 def list_panel_expressions():
@@ -248,7 +238,7 @@ def test_grafana_queries_are_valid(tmp_path):
         rules.append({"record": f"panel:{number}", "expr": expression})
     path = tmp_path / "rules.yaml"
     path.write_text(json.dumps({"groups": [{"name": "panels", "rules": rules}]}))
-    run("promtool", "check", "rules", path)
+    run_program("promtool", "check", "rules", path)
 
 
 def test_alerts_and_panels_use_existing_metrics(start_node, tmp_path):
