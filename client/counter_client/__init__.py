@@ -9,14 +9,12 @@
 A node that fails to respond may or may not have applied the request. By default, writes
 therefore carry an idempotency key, which makes them safe to retry at any other node.
 
-A call passes through client.py (the API), router.py (failover and discovery), node.py (one
-attempt) and connection.py (deadlines).
+The API is in client.py, and the transport package delivers its requests.
 """
 
 from .buffer import Buffer
 from .client import Counters
 from .names import escape_name
-from .node import read_token
 from .results import (
     Cluster,
     Count,
@@ -28,7 +26,8 @@ from .results import (
     Refused,
     Unreachable,
 )
-from .sessions import new_key
+from .transport.node import read_token
+from .transport.sessions import new_key
 
 __version__ = "2.1.0"
 __all__ = [

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from .names import WindowSpec, split_batch, window_spec
-from .node import log
-from .process import ProcessLocal
 from .results import MayHaveCounted, Refused
-from .router import ClusterClock
+from .transport.node import log
+from .transport.process import ProcessLocal
+from .transport.router import ClusterClock
 
 EXIT_TIMEOUT_S = 2.0
 RETRY_DELAY_S = 1.0

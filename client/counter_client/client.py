@@ -1,10 +1,8 @@
-"""The client's public API: `Counters`, with read-your-writes tracking and event streams."""
+"""The client's public API: `Counters`."""
 
-import contextlib
 import json
 import math
 import os
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -14,12 +12,9 @@ from http import HTTPStatus
 from typing import Any, Literal
 from urllib.parse import quote
 
-import urllib3
-
+from . import cluster
 from .buffer import Buffer
 from .names import split_batch, window_spec
-from .node import ConnectionOptions, Outcome, Request, Response, log, parse_server, read_token
-from .process import ProcessLocal
 from .results import (
     Cluster,
     Count,
@@ -29,14 +24,25 @@ from .results import (
     NotSafeYet,
     Unreachable,
 )
-from .router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
-from .sessions import new_key, replica_of
+from .transport.node import (
+    ConnectionOptions,
+    Outcome,
+    Request,
+    Response,
+    log,
+    parse_server,
+    read_token,
+)
+from .transport.own_writes import OwnWrites
+from .transport.process import ProcessLocal
+from .transport.router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
+from .transport.sessions import new_key
+from .transport.streams import EventStreams
 
 NO_KEY = ""  # passing this key to `increment` turns deduplication off
 MAX_SERVER_WAIT_S = 60.0
 MAX_TRACKED_REPLICAS = 8
 PAGE_SIZE = 1000  # the maximum number of counters that a node lists in one response
-STREAM_READ_BYTES = 8192
 
 
 class Counters:
@@ -303,26 +309,18 @@ class Counters:
         Raises:
             Unreachable: No node responded. If only some fail, they are listed as problems.
         """
-        views: dict[str, Mapping[str, Any]] = {}
-        urls_by_id: dict[str, str] = {}  # a node with several URLs is reported under the first
-        problems = []
-        for response in self._router.survey(self._ends_at(deadline)):
-            url = response.node.url
-            if response.outcome is Outcome.OK:
-                node_id = response.json["self"]["id"]
-                if node_id not in urls_by_id:
-                    urls_by_id[node_id] = url
-                    views[url] = response.json
-            elif response.node.id not in urls_by_id:
-                problems.append(f"{url} is not responding: {response.detail}")
-        for url, view in views.items():
-            for peer in view["peers"]:
-                if peer["state"] != "active":
-                    problems.append(f"{url} cannot reach {peer['address']}")
-            known_ids = {member["id"] for member in (view["self"], *view["peers"])}
-            for node_id in urls_by_id.keys() - known_ids:
-                problems.append(f"{url} has not discovered {urls_by_id[node_id]}")
-        return Cluster(views, problems)
+        return cluster.compare_views(self._router.survey(self._ends_at(deadline)))
+
+    def forget(self, address: str) -> None:
+        """Remove a dead peer that will not come back, so that fresh reads stop waiting for it.
+
+        Args:
+            address: The peer's HOST:PORT, as `peers` shows it.
+
+        Raises:
+            ValueError: No node has a dead peer with this address.
+        """
+        cluster.forget(self._router, self.peers(), address)
 
     def inspect(self, url: str, path: str) -> Response:
         """GET a path such as "/metrics" from one of the nodes in `peers`, without failover.
@@ -446,71 +444,6 @@ class Counters:
         """Return how many seconds a node may block and still respond before we time out."""
         timeout = min(self._timeout, deadline or self._deadline_s)
         return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
-
-
-class OwnWrites:
-    """The increments that a read must wait for to see this client's writes.
-
-    Nodes apply a replica's increments in order, so the latest id per replica is enough.
-    """
-
-    def __init__(self, capacity: int) -> None:
-        self.ids: tuple[str, ...] = ()  # newest first; a forked child inherits them
-        self._capacity = capacity
-        # Guards updates of `ids`. The lambda defers the lookup of `threading.Lock`, which gevent
-        # may patch after the client is created.
-        self._lock = ProcessLocal(lambda: threading.Lock())
-
-    def add(self, increment_id: str) -> None:
-        """Record an acknowledged write."""
-        replica = replica_of(increment_id)
-        with self._lock.get():
-            # Threads can finish out of order. Ids end in a fixed-width sequence number, so the
-            # greatest string is the replica's latest write.
-            same_replica = [each for each in self.ids if each.startswith(replica)]
-            other_replicas = [each for each in self.ids if not each.startswith(replica)]
-            latest = max([increment_id, *same_replica])
-            self.ids = (latest, *other_replicas)[: self._capacity]
-
-    def discard(self, ids: tuple[str, ...]) -> None:
-        """Stop making reads wait for the increments with the given ids."""
-        with self._lock.get():
-            self.ids = tuple(each for each in self.ids if each not in ids)
-
-
-class EventStreams:
-    """The open server-sent event streams of a client, which another thread can interrupt."""
-
-    def __init__(self) -> None:
-        self.closed = threading.Event()
-        self._open: set[urllib3.BaseHTTPResponse] = set()
-
-    def read(self, response: Response) -> Iterator[int]:
-        """Yield the counts in a stream until it ends, fails or is interrupted."""
-        stream = response.stream
-        if stream is None:
-            return
-        self._open.add(stream)
-        unparsed = b""
-        try:
-            while not self.closed.is_set() and (data := stream.read1(STREAM_READ_BYTES)):
-                *events, unparsed = (unparsed + data).split(b"\n\n")
-                for event in events:
-                    if event.startswith(b"data: "):
-                        yield json.loads(event.removeprefix(b"data: "))["count"]
-        except urllib3.exceptions.HTTPError as error:
-            log.info("stream failed: node=%s reason=%s", response.node.url, error)
-        finally:
-            self._open.discard(stream)
-            stream.close()
-
-    def close(self) -> None:
-        """Interrupt all readers."""
-        self.closed.set()
-        for stream in self._open.copy():
-            # shutdown() raises one of these errors if the stream has ended in the meantime.
-            with contextlib.suppress(OSError, ValueError, RuntimeError):
-                stream.shutdown()
 
 
 def _default_token(url_tokens: Iterable[str]) -> str:

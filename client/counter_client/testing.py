@@ -26,10 +26,10 @@ from urllib.parse import unquote
 
 from .client import Counters
 from .names import window_spec
-from .node import ConnectionOptions, Outcome, Request, Response
 from .results import Count, CounterError
-from .router import ClusterClock, Router, to_error
-from .sessions import new_key
+from .transport.node import ConnectionOptions, Outcome, Request, Response
+from .transport.router import ClusterClock, Router, to_error
+from .transport.sessions import new_key
 
 FAKE_URL = "http://fake"
 FAKE_REPLICA = "00000000-0000-8000"

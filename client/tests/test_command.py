@@ -16,6 +16,7 @@ from unittest.mock import Mock
 
 import pytest
 from counter_client import Counters, MayHaveCounted, Unreachable, __version__, main
+from counter_client.testing import run_node
 from scripted_node import COUNTED, CUT, HANG, INCREMENT_ID, response
 
 from tests.helpers import wait_until
@@ -191,6 +192,16 @@ def test_status_wait_times_out(run, monkeypatch, wait_s):
     monkeypatch.setattr("counter_client.cli.status.time", clock)
     monkeypatch.setattr("counter_client.cli.status.inspect_cluster", Mock(side_effect=Unreachable))
     assert run("status", "--wait", wait_s).status == 69
+
+
+def test_forget_removes_a_dead_peer_by_address(run, monkeypatch):
+    with run_node("--peer-timeout", "2") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        with run_node("--peers", url.removeprefix("http://")) as peer:
+            wait_until(lambda: "1 of 1 peers" in run("status").stdout)
+            assert "dead peers: none" in run("forget", peer).stderr
+        wait_until(lambda: run("forget", peer.removeprefix("http://")).status == 0)
+        assert run("get", "x", "--fresh") == (0, "0\n", "")
 
 
 def test_import_is_idempotent(run, tmp_path):

@@ -19,8 +19,8 @@ from counter_client import (
     Refused,
     Unreachable,
 )
-from counter_client.node import ConnectionOptions, Node, Request
 from counter_client.testing import run_node
+from counter_client.transport.node import ConnectionOptions, Node, Request
 from scripted_node import (
     COUNTED,
     CUT,
@@ -381,7 +381,7 @@ def test_advertised_address_that_leads_to_another_cluster_is_ignored(
 def test_a_hung_member_does_not_keep_others_from_being_discovered(
     shared_node, scripted_node, connect, monkeypatch
 ):
-    monkeypatch.setattr("counter_client.router.jitter.shuffle", lambda nodes: None)
+    monkeypatch.setattr("counter_client.transport.router.jitter.shuffle", lambda nodes: None)
     healthy = connect(shared_node).peers().nodes[shared_node]["self"]
     hung = {"id": "hung", "address": str(scripted_node(HANG)).removeprefix("http://")}
     members = {"self": {"id": "seed", "address": ""}, "peers": [hung, healthy]}

@@ -26,7 +26,7 @@ from .options import (
     report,
     tolerate_output_errors,
 )
-from .status import status
+from .status import forget, status
 from .transfer import export_counts, import_counts
 
 EPILOG = """\b
@@ -80,6 +80,7 @@ def counter() -> None:
 
 
 counter.add_command(status)
+counter.add_command(forget)
 counter.add_command(import_counts)
 counter.add_command(export_counts)
 

@@ -18,9 +18,9 @@ import click
 from click.shell_completion import CompletionItem
 
 from ..client import Counters
-from ..node import log, read_token
 from ..results import Count, CounterError
-from ..sessions import new_key
+from ..transport.node import log, read_token
+from ..transport.sessions import new_key
 
 MAX_COMPLETIONS = 1000
 COMPLETION_TIMEOUT_S = 1.0

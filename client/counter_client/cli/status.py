@@ -1,4 +1,4 @@
-"""`counter status`: a health check for the whole cluster."""
+"""`counter status` and `counter forget`: checking and repairing the cluster."""
 
 import json
 import math
@@ -30,6 +30,17 @@ def status(invocation: Invocation, wait: float) -> int:
     else:
         click.echo("\n".join([*lines, *(f"! {problem}" for problem in problems)]))
     return ExitStatus.UNHEALTHY if problems else ExitStatus.OK
+
+
+@click.command()
+@click.argument("address")
+@click.pass_obj
+def forget(invocation: Invocation, address: str) -> None:
+    """Remove a dead peer that will not come back.
+
+    ADDRESS is its HOST:PORT or URL, as `counter status` shows it.
+    """
+    invocation.connect().forget(address.rpartition("://")[2].rstrip("/"))
 
 
 def wait_until_healthy(

@@ -9,9 +9,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
-from .node import ConnectionOptions, Node, Outcome, Request, Response
-from .process import ProcessLocal
-from .results import (
+from ..results import (
     CounterError,
     MayHaveCounted,
     NotSafeYet,
@@ -19,6 +17,8 @@ from .results import (
     Refused,
     Unreachable,
 )
+from .node import ConnectionOptions, Node, Outcome, Request, Response
+from .process import ProcessLocal
 from .sessions import Session, new_key, replica_of
 
 INITIAL_BACKOFF_S = 0.05

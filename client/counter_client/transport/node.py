@@ -16,9 +16,9 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 import urllib3
 from urllib3.exceptions import ClosedPoolError, HTTPError, ReadTimeoutError
 
+from ..results import Count
 from .connection import EVENT_STREAM, ConnectError, Pool, TlsPool
 from .process import ProcessLocal
-from .results import Count
 from .sessions import SessionPool
 
 log = logging.getLogger("counter_client")
