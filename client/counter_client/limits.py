@@ -23,6 +23,7 @@ from urllib.parse import quote
 import limits.aio.storage
 import limits.storage
 from limits.limits import GRANULARITIES
+from limits.storage.base import TimestampedSlidingWindow
 
 from .client import NO_KEY, Counters
 from .names import MAX_NAME_BYTES
@@ -53,8 +54,12 @@ class SlidingWindow(NamedTuple):
     remaining_s: float  # the time until the current window ends
 
 
-class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounterSupport):
+class CounterStorage(
+    limits.storage.Storage, limits.storage.SlidingWindowCounterSupport, TimestampedSlidingWindow
+):
     """Storage for the fixed-window and sliding-window-counter strategies.
+
+    As in every `TimestampedSlidingWindow`, windows are aligned to the clock, not the first hit.
 
     Hits carry no idempotency key, so rate limiting keeps working when the cluster's key table
     is full. A hit that is retried after a lost response may count twice, which only makes the
@@ -210,7 +215,9 @@ class CounterStorage(limits.storage.Storage, limits.storage.SlidingWindowCounter
 
 
 class AsyncCounterStorage(
-    limits.aio.storage.Storage, limits.aio.storage.SlidingWindowCounterSupport
+    limits.aio.storage.Storage,
+    limits.aio.storage.SlidingWindowCounterSupport,
+    TimestampedSlidingWindow,
 ):
     """`CounterStorage` for `async+counter://` URIs. Calls run in the loop's thread pool."""
 

@@ -161,13 +161,14 @@ def test_upstream_limits_suite(tmp_path, counter_node):
     download = [*PIP, "download", "--no-deps", "--no-binary", "limits", "limits"]
     subprocess.run(download, check=True, cwd=tmp_path)
     # The suite imports the client of every storage that it supports.
-    packages = ["pymemcache", "pymongo", "redis", "valkey", "pytest-lazy-fixtures"]
+    packages = ["pymemcache", "pymongo", "redis", "valkey"]
+    packages += ["flaky", "pytest-asyncio", "pytest-lazy-fixtures", "pytest-mock"]
     libraries = tmp_path / "libraries"
     subprocess.run([*PIP, "install", "--no-deps", "--target", libraries, *packages], check=True)
     [archive] = tmp_path.glob("limits-*.tar.gz")
     subprocess.run(["tar", "xf", archive, "--strip-components=1"], check=True, cwd=tmp_path)
     shutil.copy(CLIENT / "tests/limits_suite.py", tmp_path / "tests/test_counter.py")
-    (tmp_path / "pytest.ini").write_text("[pytest]\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_mode = auto\n")
     settings = {"COUNTER_SERVERS": counter_node, "PYTHONPATH": f"{CLIENT}:{libraries}"}
     command = [sys.executable, "-m", "pytest", "-q", "-W", "ignore", "tests/test_counter.py"]
     subprocess.run(command, check=True, cwd=tmp_path, env=os.environ | settings)
