@@ -62,7 +62,7 @@ def check_origin(head: RequestHead, allowed_origins: Sequence[str]) -> Headers:
             ("Access-Control-Allow-Origin", origin),
             ("Access-Control-Allow-Methods", "GET, HEAD, POST, DELETE"),
             ("Access-Control-Allow-Headers", "Authorization, Content-Type, Idempotency-Key"),
-            ("Access-Control-Expose-Headers", "Idempotent-Replayed"),
+            ("Access-Control-Expose-Headers", "Idempotent-Replayed, Retry-After"),
             ("Access-Control-Max-Age", "600"),
             ("Vary", "Origin"),
         )

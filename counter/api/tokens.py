@@ -1,43 +1,117 @@
-"""Bearer tokens for clients (--token-file, RFC 6750).
+"""Bearer tokens and their permissions (--token-file, RFC 6750).
 
-Each line of the file is `read TOKEN` or `write TOKEN [PREFIX]`. A prefix limits writes to
-counters whose names start with it.
+Each line of the file grants one permission, and the lines of a token add up:
+
+    read  TOKEN [PREFIX]            read the counters whose names start with PREFIX
+    write TOKEN [PREFIX]            read and change them
+    count TOKEN [PREFIX][@WINDOW]   add 1 to them
+
+The token "-" stands for anonymous requests. Every valid token has those permissions too.
 """
 
+import enum
 import hashlib
 import re
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 
-from counter.http.protocol import HttpError
+from counter.crdt.windows import parse_series
+from counter.http.protocol import HttpError, RequestHead
 from counter.runtime.credentials import read_private_file
 
+ANONYMOUS = "-"
 TOKEN = re.compile(r"[A-Za-z0-9._~+/-]{1,512}=*\Z")
 AUTHORIZATION = re.compile(r"bearer +([A-Za-z0-9._~+/-]+=*)\Z", re.IGNORECASE)
 
 
+class Needs(enum.Enum):
+    """What a route requires of its callers. Each value completes "this request needs ..."."""
+
+    NOTHING = "nothing"
+    PEER = "a peer"
+    COUNT = "write permission, or count permission and no parameters, body or idempotency key"
+    READ = "read permission for this counter"
+    WRITE = "write permission for every counter that it names"
+    READ_SOME = "a token with read permission"  # handlers list only Grant.readable_under()
+    WRITE_SOME = "write permission"  # handlers call Grant.check_batch()
+    WRITE_ALL = "write permission without a prefix"
+
+
 @dataclass(frozen=True)
 class Grant:
-    """The permissions of one token."""
+    """The permissions of one caller.
 
-    token_hash: str
-    may_write: bool
-    prefix: str  # writable counter names start with this
+    Attributes:
+        token_hash: Identifies the caller. It is empty if the caller has no valid token.
+        read: The prefixes that the caller may read, sorted and without overlaps.
+        write: The prefixes that it may also change.
+        count: The prefixes that it may add 1 to, each with its window if it has one.
+    """
 
-    def check_write(self, names: Iterable[str]) -> None:
-        """Raise HttpError unless the client may change these counters."""
-        if not self.may_write:
-            raise HttpError(403, "this token is read-only", problem_type="not-allowed")
-        for name in names:
-            if not name.startswith(self.prefix):
-                detail = f"this token can only change counters that start with {self.prefix}"
-                raise HttpError(403, detail, problem_type="not-allowed")
+    token_hash: str = ""
+    read: tuple[str, ...] = ()
+    write: tuple[str, ...] = ()
+    count: tuple[str, ...] = ()
 
-    def check_admin(self) -> None:
-        """Raise HttpError unless the client may change the cluster's membership."""
-        if not self.may_write or self.prefix:
-            detail = "this request requires a write token without a prefix"
-            raise HttpError(403, detail, problem_type="not-allowed")
+    def allows(self, needs: Needs, name: str = "") -> bool:
+        """Return whether the caller has a permission, for the counter `name` if it takes one."""
+        match needs:
+            case Needs.COUNT:
+                return name.startswith(self.write) or self.name_to_count(name) is not None
+            case Needs.READ:
+                return name.startswith(self.read)
+            case Needs.WRITE:
+                return name.startswith(self.write)
+            case Needs.READ_SOME:
+                return bool(self.token_hash and self.read)
+            case Needs.WRITE_SOME:
+                return bool(self.write)
+            case Needs.WRITE_ALL:
+                return "" in self.write
+        return needs is Needs.NOTHING
+
+    def check(self, needs: Needs, name: str = "") -> None:
+        """Unless allows() is true, raise HttpError: 401 without a valid token, else 403."""
+        if not self.allows(needs, name):
+            raise self._denial(needs)
+
+    def check_request(self, needs: Needs, name: str, head: RequestHead) -> None:
+        """Like check(), but a request that is more than a bare increment cannot use `count`."""
+        if needs is Needs.COUNT and not _is_bare(head) and not self.allows(Needs.WRITE, name):
+            raise self._denial(needs)
+        self.check(needs, name)
+
+    def check_batch(self, names: Iterable[str]) -> None:
+        """Like check(), for write permission on several counters."""
+        if "" not in self.write:
+            for name in names:
+                self.check(Needs.WRITE, name)
+
+    def _denial(self, needs: Needs) -> HttpError:
+        if self.token_hash:
+            detail = f"this request needs {needs.value}"
+            return HttpError(403, detail, problem_type="not-allowed")
+        detail = f"this request needs {needs.value}; send a valid Authorization: Bearer TOKEN"
+        challenge = ("WWW-Authenticate", 'Bearer realm="counter"')
+        return HttpError(401, detail, (challenge,), problem_type="token-missing")
+
+    def readable_under(self, prefix: str) -> tuple[str, ...]:
+        """Narrow a prefix to what the caller may read, as sorted prefixes without overlaps."""
+        if prefix.startswith(self.read):
+            return (prefix,)
+        return tuple(allowed for allowed in self.read if allowed.startswith(prefix))
+
+    def name_to_count(self, name: str) -> str | None:
+        """Return a valid name with the window of the `count` line that it matches, if any."""
+        base, at_sign, window = name.partition("@")
+        for line in self.count:
+            prefix, line_at_sign, line_window = line.partition("@")
+            if base.startswith(prefix) and at_sign == line_at_sign:
+                if not window or _matches_window(window, line_window):
+                    return base + at_sign + line_window
+        return None
 
     def scope_key(self, key: str) -> str:
         """Make an idempotency key private to this token.
@@ -49,8 +123,19 @@ class Grant:
         return hash_text(f"{self.token_hash} {key}")
 
 
-# Applies when no token is required.
-FULL_ACCESS = Grant(token_hash="", may_write=True, prefix="")
+FULL_ACCESS = Grant("unchecked", read=("",), write=("",))  # for nodes without a token file
+NO_ACCESS = Grant()  # for invalid tokens
+
+
+def _is_bare(head: RequestHead) -> bool:
+    return not head.query and head.content_length == 0 and "idempotency-key" not in head.headers
+
+
+def _matches_window(window: str, allowed: str) -> bool:
+    """Return whether a window such as "24h" is `allowed`, such as "1d:400", or omits its KEEP."""
+    if ":" not in window:
+        allowed, _, _ = allowed.partition(":")
+    return parse_series(f"any@{window}") == parse_series(f"any@{allowed}")
 
 
 class Tokens:
@@ -58,7 +143,17 @@ class Tokens:
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._grants: dict[str, Grant] = {}  # keyed by token hash
+        self._grants: dict[str, Grant] = {}  # keyed by token hash; replaced rather than mutated
+
+    def find_grant(self, headers: Mapping[str, str]) -> Grant:
+        """Return the permissions of a request with these headers."""
+        if not self._path:
+            return FULL_ACCESS
+        if "authorization" not in headers:
+            return self._grants[""]
+        match = AUTHORIZATION.match(headers["authorization"])
+        # Looking up a hash leaks nothing about the tokens through timing.
+        return self._grants.get(hash_text(match[1]), NO_ACCESS) if match else NO_ACCESS
 
     def read(self) -> None:
         """Load or reload the file.
@@ -67,54 +162,57 @@ class Tokens:
             ValueError: The file is invalid. The previous tokens remain in effect.
         """
         text = read_private_file(self._path).decode(errors="replace")
-        grants: dict[str, Grant] = {}
+        permissions: dict[str, list[tuple[str, str]]] = defaultdict(list)
         for number, line in enumerate(text.splitlines(), start=1):
-            if line.strip():
-                location = f"{self._path}, line {number}"
-                grant = parse_grant(line.split(), location)
-                if grants.setdefault(grant.token_hash, grant) != grant:
-                    raise ValueError(f"{location}: token already listed with other permissions")
-        if not grants:
+            words = list(takewhile(lambda word: word != "#", line.split()))
+            if not words or words[0].startswith("#"):
+                continue
+            try:
+                action, token, prefix = _parse_line(words)
+            except ValueError as error:
+                raise ValueError(f"{self._path}, line {number}: {error}") from None
+            permissions[token].append((action, prefix))
+        if not permissions:
             raise ValueError(f"{self._path} has no tokens; write lines such as: read TOKEN")
-        self._grants = grants
 
-    def find_grant(self, headers: Mapping[str, str]) -> Grant | None:
-        """Return a request's permissions, or None if its headers carry no valid token."""
-        if not self._path:
-            return FULL_ACCESS
-        match = AUTHORIZATION.match(headers.get("authorization", ""))
-        if match is None:
-            return None
-        # Looking up a hash leaks nothing about the tokens through timing.
-        return self._grants.get(hash_text(match[1]))
-
-    def require_grant(self, headers: Mapping[str, str]) -> Grant:
-        """Return a request's permissions. Raises HttpError if it has no valid token."""
-        grant = self.find_grant(headers)
-        if grant is None:
-            detail = "a valid token is required: send Authorization: Bearer TOKEN"
-            challenge = ("WWW-Authenticate", 'Bearer realm="counter"')
-            raise HttpError(401, detail, (challenge,), problem_type="token-missing")
-        return grant
+        public = permissions.pop(ANONYMOUS, [])
+        hashed = {hash_text(token): own + public for token, own in permissions.items()}
+        hashed[""] = public
+        self._grants = {key: _create_grant(key, lines) for key, lines in hashed.items()}
 
 
-def parse_grant(words: list[str], location: str) -> Grant:
-    """Parse one line of the token file. Raises ValueError, prefixed with `location`."""
-    prefix = ""
-    match words:
-        case ["read", token]:
-            may_write = False
-        case ["write", token]:
-            may_write = True
-        case ["write", token, prefix]:
-            may_write = True
-        case _:
-            raise ValueError(f"{location}: expected read TOKEN or write TOKEN [PREFIX]")
+def _parse_line(words: Sequence[str]) -> tuple[str, str, str]:
+    """Return a line's action, token and prefix. Raises ValueError if it is invalid."""
+    if len(words) not in (2, 3) or words[0] not in ("read", "write", "count"):
+        raise ValueError("expected read, write or count, then TOKEN and an optional PREFIX")
+    action, token, prefix, *_ = *words, ""
     if not TOKEN.match(token):
-        raise ValueError(
-            f"{location}: a token must be 1 to 512 characters from A-Z a-z 0-9 . _ ~ + / -"
-        )
-    return Grant(hash_text(token), may_write, prefix)
+        raise ValueError("a token must be 1 to 512 characters from A-Z a-z 0-9 . _ ~ + / -")
+    _, at_sign, window = prefix.partition("@")
+    if at_sign:
+        if action != "count":
+            raise ValueError(f"a {action} prefix covers all windows, so leave out @{window}")
+        parse_series(f"any@{window}")
+    return action, token, prefix
+
+
+def _create_grant(token_hash: str, permissions: Sequence[tuple[str, str]]) -> Grant:
+    """Combine a caller's (action, prefix) pairs."""
+    return Grant(
+        token_hash,
+        read=_remove_overlaps(prefix for action, prefix in permissions if action != "count"),
+        write=_remove_overlaps(prefix for action, prefix in permissions if action == "write"),
+        count=tuple(prefix for action, prefix in permissions if action == "count"),
+    )
+
+
+def _remove_overlaps(prefixes: Iterable[str]) -> tuple[str, ...]:
+    """Sort prefixes, and drop those that a shorter one covers."""
+    kept: list[str] = []
+    for prefix in sorted(prefixes):
+        if not kept or not prefix.startswith(kept[-1]):
+            kept.append(prefix)
+    return tuple(kept)
 
 
 def hash_text(text: str) -> str:

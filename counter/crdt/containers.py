@@ -2,8 +2,9 @@
 
 import heapq
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from itertools import takewhile
+from operator import methodcaller
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -43,10 +44,11 @@ class SortedNames:
         other._starts = self._starts.copy()
         return other
 
-    def with_prefix(self, prefix: str, start: str = "") -> Iterator[str]:
-        """Iterate in order over the names that have a prefix, from `start` onwards."""
-        following = self._starting_at(max(prefix, start))
-        return takewhile(lambda name: name.startswith(prefix), following)
+    def with_prefixes(self, prefixes: Iterable[str], start: str = "") -> Iterator[str]:
+        """Iterate over the names that have each prefix in turn, from `start` onwards."""
+        for prefix in prefixes:
+            following = self._starting_at(max(prefix, start))
+            yield from takewhile(methodcaller("startswith", prefix), following)
 
     def _starting_at(self, start: str) -> Iterator[str]:
         for chunk in self._chunks[bisect_right(self._starts, start) - 1 :]:

@@ -300,7 +300,7 @@ def parse_query(query: str, allowed: Collection[str]) -> dict[str, str]:
 
 def format_head(response: Response, now: float) -> bytes:
     """Serialize the status line and headers of a response sent at Unix time `now`."""
-    head = _format_status_and_date(response.status, int(now))
+    head = _format_common_lines(response.status, int(now))
     for name, value in response.headers:
         head += f"{name}: {value}\r\n"
     if response.status == 204:
@@ -311,6 +311,8 @@ def format_head(response: Response, now: float) -> bytes:
 
 
 @lru_cache(maxsize=16)
-def _format_status_and_date(status: int, second: int) -> str:
+def _format_common_lines(status: int, second: int) -> str:
     date = formatdate(second, usegmt=True)
-    return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nDate: {date}\r\n"
+    status_line = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}"
+    # Without no-store, a caching proxy may keep serving an old count.
+    return f"{status_line}\r\nDate: {date}\r\nCache-Control: no-store\r\n"

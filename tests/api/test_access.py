@@ -93,6 +93,11 @@ def test_allowed_origin_can_read_responses_errors_and_streams(cors_node):
     assert cors_node.count() == 1
 
 
+def test_allowed_origin_can_read_the_headers_for_retries(cors_node):
+    headers = cors_node.post("/increment", headers=FROM_SHOP).headers
+    assert headers["Access-Control-Expose-Headers"] == "Idempotent-Replayed, Retry-After"
+
+
 def test_other_origins_cannot_write_or_read_responses(cors_node):
     headers = {"Origin": "https://other.example"}
     assert cors_node.post("/increment", headers=headers).status_code == 403

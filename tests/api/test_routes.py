@@ -126,6 +126,11 @@ def test_peers_and_health_checks_are_served_when_clients_take_all_connections(st
         watcher.close()
 
 
+@pytest.mark.parametrize("path", ["/count", "/counts", "/no-such-path"])
+def test_responses_are_not_cacheable(node, path):
+    assert node.get(path).headers["Cache-Control"] == "no-store"
+
+
 def test_request_meant_for_another_node_is_not_counted(node):
     own_id = node.get("/peers").json()["self"]["id"]
     assert node.post("/increment", headers={"Counter-Node": "other"}).status_code == 503

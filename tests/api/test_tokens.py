@@ -32,7 +32,7 @@ def bearer_headers(token):
     "token, read_status, write_status, shop_write_status",
     [
         ("writer", 200, 200, 200),
-        ("shop", 200, 403, 200),
+        ("shop", 403, 403, 200),
         ("reader", 200, 403, 403),
         ("other", 401, 401, 401),
         ("", 401, 401, 401),
@@ -40,7 +40,7 @@ def bearer_headers(token):
 )
 def test_token_permissions_are_enforced(node, token, read_status, write_status, shop_write_status):
     headers = bearer_headers(token)
-    for path in ("/count", "/counts", "/peers"):
+    for path in ("/count", "/history", "/peers?count=visits"):
         assert node.get(path, headers=headers).status_code == read_status
     assert node.post("/increment/visits", headers=headers).status_code == write_status
     assert node.post("/reset/visits", headers=headers).status_code == write_status
@@ -107,14 +107,15 @@ def test_two_clients_can_use_the_same_idempotency_key(node, key):
     assert response.json()["count"] == 2
 
 
-def test_stream_ends_when_its_token_is_revoked(node, token_file):
+@pytest.mark.parametrize("line, status", [("write writer", 401), ("read reader shop.", 403)])
+def test_stream_ends_when_its_permission_is_revoked(node, token_file, line, status):
     with node.get("/watch", headers=bearer_headers("reader"), stream=True) as stream:
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
-        token_file.write_text("write writer")
+        token_file.write_text(line)
         node.internals.credentials.reload()
         assert not any(lines)
-    assert node.get("/count", headers=bearer_headers("reader")).status_code == 401
+    assert node.get("/count", headers=bearer_headers("reader")).status_code == status
 
 
 def test_invalid_file_keeps_the_old_tokens(node, token_file):
@@ -127,8 +128,10 @@ def test_invalid_file_keeps_the_old_tokens(node, token_file):
     "content, message",
     [
         ("", "has no tokens"),
-        ("read a\nadmin b", "line 2: expected read TOKEN or write TOKEN"),
-        ("read a shop.", "line 1: expected"),
+        ("read a\nadmin b", "line 2: expected read, write or count"),
+        ("read a views/@1d", "line 1: a read prefix covers all windows"),
+        ("count a views/@1x", "line 1: a windowed counter"),
+        ("# read a", "has no tokens"),
         ("write a shop. more", "line 1: expected"),
         ("read a,b", "line 1: a token must be 1 to 512"),
     ],
@@ -145,6 +148,8 @@ def test_file_that_other_users_can_read_is_rejected(token_file):
         Tokens(str(token_file)).read()
 
 
-def test_a_token_cannot_have_two_sets_of_permissions(tmp_path):
-    with pytest.raises(ValueError, match=r"line 2: .*already listed"):
-        Tokens(write_private(tmp_path / "tokens", "read same\nwrite same\n")).read()
+def test_comment_starts_a_line_or_is_a_word_of_its_own(token_file):
+    token_file.write_text("#read a\nread a #tag # a hashtag\nread a c#/\n")
+    tokens = Tokens(str(token_file))
+    tokens.read()
+    assert tokens.find_grant({"authorization": "Bearer a"}).read == ("#tag", "c#/")

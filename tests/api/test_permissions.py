@@ -1,0 +1,159 @@
+"""Prefixes, anonymous requests and the count permission."""
+
+import contextlib
+import time
+
+import pytest
+
+from counter.api.routes import PATHS, PATHS_WITH_COUNTER
+from tests.helpers import get_problem, write_private
+
+TOKENS = """
+write owner
+read  acme  usage/acme/
+read  acme  usage/acme/api
+write acme  jobs/
+count page  clicks/
+count -     views/@1d:400
+count -     likes/
+read  -     views/
+"""
+OWNER, ACME, PAGE = ({"Authorization": f"Bearer {token}"} for token in ("owner", "acme", "page"))
+SECRET_VALUE = 987_654_321_987
+COUNTS = {"billing": SECRET_VALUE, "jobs/done": 1, "usage/acme/api": 3, "usage/acme/disk": 2}
+
+
+@pytest.fixture
+def start_guarded(start_node, tmp_path):
+    """A factory for nodes with TOKENS."""
+    token_file = write_private(tmp_path / "tokens", TOKENS)
+    return lambda **options: start_node(token_file=token_file, **options)
+
+
+@pytest.fixture
+def node(start_guarded):
+    node = start_guarded()
+    node.post("/increments", json=COUNTS, headers=OWNER)
+    return node
+
+
+def list_counts(node, query="", headers=OWNER):
+    return node.get(f"/counts?{query}", headers=headers).json()["counts"]
+
+
+@pytest.mark.parametrize("headers", [{}, ACME, PAGE], ids=["anonymous", "prefix", "count"])
+def test_no_route_reveals_or_changes_a_counter_outside_the_prefix(node, headers):
+    """This walks the route table, so it also covers routes that are added later."""
+    for path, routes in PATHS.items():
+        target = f"{path}/billing" if path in PATHS_WITH_COUNTER else path
+        body = {"billing": 1} if path == "/increments" else None
+        for method in routes:
+            for query in ("", "count=billing", "prefix=bill", "order=value", "format=csv"):
+                text = node.request(method, f"{target}?{query}", json=body, headers=headers).text
+                assert "billing" not in text, (method, target, query)
+                assert str(SECRET_VALUE)[:9] not in text, (method, target, query)
+    assert list_counts(node) == COUNTS
+
+
+def test_listing_pages_through_all_readable_prefixes(node):
+    page = node.get("/counts?limit=2", headers=ACME).json()
+    assert page == {"counts": {"jobs/done": 1, "usage/acme/api": 3}, "next": "usage/acme/disk"}
+    assert list_counts(node, "start=usage/acme/disk", ACME) == {"usage/acme/disk": 2}
+
+
+@pytest.mark.parametrize(
+    "query, names",
+    [
+        ("prefix=usage/", ["usage/acme/api", "usage/acme/disk"]),
+        ("prefix=usage/acme/d", ["usage/acme/disk"]),
+        ("prefix=billing", []),
+        ("order=value&limit=1", ["usage/acme/api"]),
+    ],
+)
+def test_listing_is_narrowed_to_what_the_token_may_read(node, query, names):
+    assert list(list_counts(node, query, ACME)) == names
+
+
+def test_token_can_list_its_permissions(node):
+    assert node.get("/permissions", headers=ACME).json() == {
+        "read": ["jobs/", "usage/acme/", "views/"],
+        "write": ["jobs/"],
+        "count": ["views/@1d:400", "likes/"],
+    }
+
+
+@pytest.mark.parametrize("window", ["1d:400", "1d", "24h"])
+def test_anyone_can_count_with_the_lines_retention(node, window):
+    assert node.post(f"/increment/views/home@{window}").ok
+    assert list(list_counts(node, "prefix=views/")) == ["views/home@1d:400"]
+
+
+def test_count_token_can_add_one_but_not_read(node):
+    assert node.post("/increment/clicks/buy", headers=PAGE).ok
+    assert get_problem(node.get("/count/clicks/buy", headers=PAGE)) == (403, "not-allowed")
+
+
+@pytest.mark.parametrize("headers, status", [({}, 401), (ACME, 403)])
+@pytest.mark.parametrize(
+    "path, body, key",
+    [
+        ("/increment/likes/a?amount=1", None, None),
+        ("/increment/likes/a?unknown=1", None, None),
+        ("/increment/likes/a", "amount=5", None),
+        ("/increment/likes/a", None, "key"),
+        ("/increment/likes/a@1d", None, None),
+        ("/increment/views/a", None, None),
+        ("/increment/views/a@1h:400", None, None),
+        ("/increment/views/a@1d:1000", None, None),
+        ("/increments", '{"likes/a": 1}', None),
+        ("/reset/likes/a", None, None),
+    ],
+)
+def test_count_allows_only_a_bare_increment(node, path, body, key, headers, status):
+    response = node.post(path, data=body, headers={**headers, "Idempotency-Key": key})
+    assert response.status_code == status
+
+
+def test_count_does_not_allow_a_chunked_body(node):
+    assert node.post("/increment/likes/a", data=iter([b"amount=5"])).status_code == 401
+
+
+@pytest.mark.parametrize("path", ["/count/views/a?fresh=true", "/counts", "/peers", "/time"])
+def test_public_read_needs_a_token_to_wait_or_list(node, path):
+    assert node.get("/count/views/a").ok
+    assert node.get(path).status_code == 401
+    assert node.get(path, headers=PAGE).ok
+
+
+@pytest.mark.parametrize("authorization", ["Bearer other", "Bearer -", "Basic b3duZXI6", ""])
+def test_invalid_token_does_not_get_the_public_permissions(node, authorization):
+    assert node.get("/count/views/a", headers={"Authorization": authorization}).status_code == 401
+
+
+@pytest.mark.parametrize("limit", ["max_counters", "max_windows"])
+def test_flood_leaves_half_of_a_limit_to_the_owner(start_guarded, limit):
+    node = start_guarded(**{limit: 4})
+    statuses = [node.post(f"/increment/views/{page}@1d").status_code for page in "abca"]
+    assert statuses == [200, 200, 507, 200]
+    assert node.post("/increments", json={"a@1d": 1, "b@1d": 1}, headers=OWNER).ok
+
+
+def test_flood_cannot_revive_idle_counters(start_guarded):
+    node = start_guarded(max_counters=2)
+    last_week = time.time() - 7 * 86_400
+    assert node.post(f"/increment/views/idle@1d:400?at={last_week}", headers=OWNER).ok
+    assert node.post("/increment/views/new@1d").ok
+    assert get_problem(node.post("/increment/views/idle@1d")) == (507, "counters-full")
+
+
+def test_anonymous_watchers_get_half_of_the_streams(start_guarded):
+    node = start_guarded(max_connections=9)
+    with contextlib.ExitStack() as streams:
+
+        def watch(headers):
+            response = node.get("/watch/views/a", headers=headers, stream=True)
+            return streams.enter_context(response).status_code
+
+        assert watch(OWNER) == 200
+        assert [watch({}) for _ in range(5)] == [200, 200, 200, 200, 503]
+        assert watch(OWNER) == 200
