@@ -16,6 +16,7 @@ from counter.http.protocol import Headers, HttpError, RequestHead
 from counter.runtime.addresses import split_address
 from counter.runtime.config import Config
 
+ALLOWED_HEADERS = "Authorization, Content-Type, Idempotency-Key, Idempotency-TTL"
 PORT_SUFFIX = re.compile(r"\.?(:[0-9]*)?\Z")  # includes the trailing dot of an absolute name
 # An attacker cannot register an IP address or a name under .localhost (RFC 6761).
 SAFE_HOST = re.compile(r"[0-9.]+|\[[0-9a-f:.]+\]|([a-z0-9_-]+\.)*localhost")
@@ -61,7 +62,7 @@ def check_origin(head: RequestHead, allowed_origins: Sequence[str]) -> Headers:
         headers: Headers = (
             ("Access-Control-Allow-Origin", origin),
             ("Access-Control-Allow-Methods", "GET, HEAD, POST, DELETE"),
-            ("Access-Control-Allow-Headers", "Authorization, Content-Type, Idempotency-Key"),
+            ("Access-Control-Allow-Headers", ALLOWED_HEADERS),
             ("Access-Control-Expose-Headers", "Idempotent-Replayed, Retry-After"),
             ("Access-Control-Max-Age", "600"),
             ("Vary", "Origin"),

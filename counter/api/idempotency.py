@@ -1,51 +1,74 @@
-"""The Idempotency-Key header, which carries an ordinary key or a session's request number."""
+"""The Idempotency-Key and Idempotency-TTL headers.
+
+A key is opaque unless it has one of two forms. A session key numbers its request, and a timed
+key says when it was created, so that a late retry is rejected instead of counted again.
+"""
 
 import re
+from collections.abc import Mapping
 
 from counter.api.tokens import Grant
 from counter.crdt.changes import MAX_KEY_LENGTH
-from counter.crdt.identifiers import REPLICA, Key, SessionKey
+from counter.crdt.idempotency import MIN_TTL_S
+from counter.crdt.identifiers import REPLICA, Key, KeyWithTtl, SessionKey
+from counter.crdt.windows import DAY_S
 from counter.http.protocol import HttpError
 
-KEY = re.compile(rf'(?!""\Z)("?)([!-~]{{1,{MAX_KEY_LENGTH}}})\1')  # optionally quoted
+MAX_TTL_S = 40 * DAY_S
+
+KEY = re.compile(rf"[!-~]{{1,{MAX_KEY_LENGTH}}}")
+TTL = re.compile(r"[0-9]{1,9}")
+TIMED_KEY = re.compile(r"timed:[0-9a-f]{32}/([0-9]{1,12})")
 # The prefix is specific enough that a key such as "session:42" remains an ordinary one.
 SESSION_PREFIX = re.compile(r"session:([0-9a-f]{32})/")
 SESSION_KEY = re.compile(
     rf"{SESSION_PREFIX.pattern}({REPLICA.pattern})/([1-9][0-9]{{0,17}})(?:/([0-9]{{1,12}}))?"
 )
-UUID7 = re.compile(
-    r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", re.IGNORECASE
-)
 
 
-def parse_key(header: str, grant: Grant, not_before: float) -> Key:
-    """Return the key in an Idempotency-Key header, scoped to the client's token.
+def parse_key(headers: Mapping[str, str], grant: Grant, now: float, default_ttl_s: float) -> Key:
+    """Return the idempotency key of a request that has one, scoped to the client's token.
 
     Raises:
-        HttpError: The key is malformed, or it embeds a Unix time earlier than `not_before`,
-            in which case a retry might no longer be recognized.
+        HttpError: The key or its TTL is malformed, or the key says that it is older than its TTL.
     """
-    match = KEY.fullmatch(header)
-    if match is None:
+    key = headers["idempotency-key"]
+    if len(key) > 1 and key[0] == key[-1] == '"':  # the IETF's draft of the header quotes it
+        key = key[1:-1]
+    if not KEY.fullmatch(key):
         raise HttpError(400, "Idempotency-Key must be 1 to 255 visible ASCII characters")
-    key = match[2]
-    if match := SESSION_KEY.fullmatch(key):
-        session_id, home, number, created_at = match.groups()
-        if created_at and int(created_at) + 1 < not_before:  # the client rounds the time down
-            raise _too_old()
-        return SessionKey(f"{grant.scope_key(session_id)[:32]}/{home}", int(number))
     if SESSION_PREFIX.match(key):
+        return _parse_session_key(key, grant, not_before=now - default_ttl_s)
+    ttl_s = default_ttl_s
+    if "idempotency-ttl" in headers:
+        ttl_s = _parse_ttl(headers["idempotency-ttl"])
+    if timed := TIMED_KEY.fullmatch(key):
+        _check_age(int(timed[1]), not_before=now - ttl_s)
+    return KeyWithTtl(grant.scope_key(key), ttl_s)
+
+
+def _parse_ttl(text: str) -> int:
+    if not TTL.fullmatch(text) or not MIN_TTL_S <= int(text) <= MAX_TTL_S:
+        detail = f"Idempotency-TTL must be whole seconds from {MIN_TTL_S} to {MAX_TTL_S} (40 days)"
+        raise HttpError(400, detail)
+    return int(text)
+
+
+def _parse_session_key(key: str, grant: Grant, not_before: float) -> SessionKey:
+    match = SESSION_KEY.fullmatch(key)
+    if match is None:
         detail = (
             "a session key must be session:ID/HOME/NUMBER or session:ID/HOME/NUMBER/TIME;"
             " HOME is the first 18 characters of an increment id and NUMBER starts at 1"
         )
         raise HttpError(400, detail)
-    match = UUID7.fullmatch(key)  # starts with Unix time in milliseconds (RFC 9562)
-    if match and int(match[1] + match[2], 16) / 1000 < not_before:
-        raise _too_old()
-    return grant.scope_key(key)
+    session_id, home, number, created_at = match.groups()
+    if created_at:
+        _check_age(int(created_at), not_before)
+    return SessionKey(f"{grant.scope_key(session_id)[:32]}/{home}", int(number))
 
 
-def _too_old() -> HttpError:
-    detail = "the time in this idempotency key is older than --idempotency-window"
-    return HttpError(400, detail, problem_type="key-too-old")
+def _check_age(created_at: int, not_before: float) -> None:
+    if created_at + 1 < not_before:  # the client rounds the time down
+        detail = "this idempotency key is older than its TTL, so a retry could count twice"
+        raise HttpError(400, detail, problem_type="key-too-old")

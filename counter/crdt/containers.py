@@ -3,56 +3,63 @@
 import heapq
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Hashable, Iterable, Iterator
-from itertools import takewhile
+from itertools import chain, takewhile
 from operator import methodcaller
-from typing import Generic, TypeVar
+from typing import AnyStr, Generic, TypeVar
 
 T = TypeVar("T")
 
 MAX_CHUNK = 1024
 
 
-class SortedNames:
-    """A sorted set of strings, split into chunks so that an insertion moves little memory."""
+class SortedSet(Generic[AnyStr]):
+    """A sorted set of strings, split into chunks so that a change moves little memory."""
 
     def __init__(self) -> None:
-        self._chunks: list[list[str]] = [[]]
-        self._starts = [""]  # the lower bound of each chunk
+        self._chunks: list[list[AnyStr]] = [[]]
+        self._starts: list[AnyStr] = []  # the lower bound of each chunk but the first
 
-    def add(self, name: str) -> None:
-        """Insert a name that is not in the set."""
-        index = bisect_right(self._starts, name) - 1
+    def add(self, item: AnyStr) -> None:
+        """Insert an item that is not in the set."""
+        index = bisect_right(self._starts, item)
         chunk = self._chunks[index]
-        insort(chunk, name)
+        insort(chunk, item)
         if len(chunk) > MAX_CHUNK:
             half = len(chunk) // 2
             self._chunks[index : index + 1] = chunk[:half], chunk[half:]
-            self._starts.insert(index + 1, chunk[half])
+            self._starts.insert(index, chunk[half])
 
-    def remove(self, name: str) -> None:
-        """Remove a name that is in the set."""
-        index = bisect_right(self._starts, name) - 1
-        chunk = self._chunks[index]
-        del chunk[bisect_left(chunk, name)]
-        if not chunk and index > 0:
-            del self._chunks[index], self._starts[index]
+    def remove(self, prefix: AnyStr) -> AnyStr:
+        """Remove and return the first item that has a prefix. There must be one."""
+        index = bisect_right(self._starts, prefix)
+        position = bisect_left(self._chunks[index], prefix)
+        if position == len(self._chunks[index]):
+            index, position = index + 1, 0
+        item = self._chunks[index].pop(position)
+        if not self._chunks[index] and index > 0:
+            del self._chunks[index], self._starts[index - 1]
+        return item
 
-    def copy(self) -> "SortedNames":
+    def copy(self) -> "SortedSet[AnyStr]":
         """Return an independent copy of the set."""
-        other = SortedNames()
+        other: SortedSet[AnyStr] = SortedSet()
         other._chunks = [chunk.copy() for chunk in self._chunks]
         other._starts = self._starts.copy()
         return other
 
-    def with_prefixes(self, prefixes: Iterable[str], start: str = "") -> Iterator[str]:
-        """Iterate over the names that have each prefix in turn, from `start` onwards."""
-        for prefix in prefixes:
-            following = self._starting_at(max(prefix, start))
-            yield from takewhile(methodcaller("startswith", prefix), following)
+    def starting_at(self, start: AnyStr) -> Iterator[AnyStr]:
+        """Iterate in order over the items from `start` onwards."""
+        chunks = self._chunks[bisect_right(self._starts, start) :]
+        chunks[0] = chunks[0][bisect_left(chunks[0], start) :]
+        return chain.from_iterable(chunks)
 
-    def _starting_at(self, start: str) -> Iterator[str]:
-        for chunk in self._chunks[bisect_right(self._starts, start) - 1 :]:
-            yield from chunk[bisect_left(chunk, start) :]
+    def with_prefixes(
+        self, prefixes: Iterable[AnyStr], start: AnyStr | None = None
+    ) -> Iterator[AnyStr]:
+        """Iterate over the items that have each prefix in turn, from `start` onwards."""
+        for prefix in prefixes:
+            following = self.starting_at(max(prefix, start or prefix))
+            yield from takewhile(methodcaller("startswith", prefix), following)
 
 
 class ExpiryQueue(Generic[T]):

@@ -79,7 +79,7 @@ def test_preflight_from_an_allowed_origin_permits_keyed_increments(cors_node):
     headers = cors_node.options("/increment", headers=FROM_SHOP).headers
     assert headers["Access-Control-Allow-Origin"] == SHOP
     assert "POST" in headers["Access-Control-Allow-Methods"]
-    assert "Idempotency-Key" in headers["Access-Control-Allow-Headers"]
+    assert "Idempotency-Key, Idempotency-TTL" in headers["Access-Control-Allow-Headers"]
     assert cors_node.count() == 0
 
 

@@ -11,7 +11,14 @@ from dataclasses import dataclass, field
 
 from counter.crdt.changes import Change, Delta
 from counter.crdt.errors import KeyReused, NotCounted
-from counter.crdt.identifiers import MAX_SEQUENCE, IncrementId, Key, Replica, SessionKey
+from counter.crdt.identifiers import (
+    MAX_SEQUENCE,
+    IncrementId,
+    Key,
+    KeyWithTtl,
+    Replica,
+    SessionKey,
+)
 from counter.crdt.limits import Bounds
 from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_OPTIONS, WriteOptions
 from counter.crdt.windows import parse_series, resolve_name
@@ -19,12 +26,11 @@ from tests.simulation import internals
 from tests.simulation.network import Network, Node
 
 KEY_WINDOW_S = 100.0
-MAX_RETRY_AGE_S = KEY_WINDOW_S - MAX_CLOCK_SKEW_S  # an older request could count twice
 
 PLAIN_NAMES = list("abcdefgh")
 SERIES = "s@30s:2"
 NAMES = [*PLAIN_NAMES, SERIES]
-KEYS = [f"key-{number}" for number in range(6)]
+KEYS = [KeyWithTtl(f"key-{ttl_s}-{copy}", ttl_s) for ttl_s in (80, 100, 130) for copy in (1, 2)]
 AMOUNTS = (-3, -1, 1, 2, 5)
 CONFLICTING_AMOUNT = 7  # not in AMOUNTS, so a conflicting request differs from the original
 
@@ -64,6 +70,12 @@ class Request:
             return None
         _session_id, home = self.key.session.split("/")
         return home
+
+    @property
+    def expires_at(self) -> float:
+        """The virtual time until which the request's key lasts at least."""
+        ttl_s = self.key.ttl_s if isinstance(self.key, KeyWithTtl) else KEY_WINDOW_S
+        return self.sent_at + ttl_s
 
     def was_counted_at_home(self, increment_id: IncrementId) -> bool:
         replica, _sequence = increment_id
@@ -129,8 +141,8 @@ class Clients:
 
     def retry(self) -> None:
         """Resend a recent request to any node, as a client or a proxy might."""
-        cutoff = self._network.now - MAX_RETRY_AGE_S
-        if recent := [request for request in self._keyed if request.sent_at > cutoff]:
+        cutoff = self._network.now + MAX_CLOCK_SKEW_S  # an older request could count twice
+        if recent := [request for request in self._keyed if request.expires_at > cutoff]:
             self._send(self._random.choice(recent))
 
     def send_in_session(self) -> None:
@@ -264,8 +276,8 @@ class Clients:
         deltas = [change for change in changes if isinstance(change, Delta)]
         saved = {(record.replica, record.key) for delta in deltas for record in delta.records}
         for request in self._keyed:
-            if len(request.ids) > 1 and request.sent_at < self._network.now - KEY_WINDOW_S:
-                key = request.key.session if isinstance(request.key, SessionKey) else request.key
+            if len(request.ids) > 1 and request.expires_at < self._network.now:
+                key = request.key if isinstance(request.key, str) else request.key[0]
                 if any((replica, key) in saved for replica, _ in request.ids):
                     return True
         return False

@@ -1,6 +1,6 @@
 """Idempotency keys and sessions.
 
-Every node stores an ordinary key for at least an hour. A session is a numbered series of keys
+Every node stores an ordinary key for its whole TTL. A session is a numbered series of keys
 that occupies a single record. It is bound to one node's replica, called its *home*, where each
 request's record overwrites the previous one.
 
@@ -20,20 +20,14 @@ REPLICA_LENGTH = len("00000000-0000-8000")
 
 
 def new_key(now: float | None = None) -> str:
-    """Return a new idempotency key: a UUIDv7 (RFC 9562, section 5.7).
+    """Return a new idempotency key that contains the time of its creation.
 
-    Nodes read the key's timestamp and reject a retry that arrives after the idempotency
-    window, when it could otherwise count twice.
+    Nodes reject it once it is older than its TTL, when a retry could otherwise count twice.
 
     Args:
         now: The Unix time to embed. Defaults to the local clock.
     """
-    now = time.time() if now is None else now
-    millis = f"{int(now * 1000):012x}"
-    rest = secrets.token_hex(9)
-    version = "7"
-    variant = "a"  # the hex digit must start with the bits 10
-    return f"{millis[:8]}-{millis[8:]}-{version}{rest[:3]}-{variant}{rest[3:6]}-{rest[6:]}"
+    return f"timed:{secrets.token_hex(16)}/{int(time.time() if now is None else now)}"
 
 
 def replica_of(increment_id: str) -> str:
