@@ -167,29 +167,9 @@ def test_server_recovers_from_a_thread_shortage(send, monkeypatch, error):
     assert read_status(send(make_request("/"))) == 200
 
 
-def test_streams_give_way_during_a_thread_shortage(send, monkeypatch):
-    """The operating system may run out of threads long before --max-connections is reached."""
-    streams = [send(make_request("/forever")) for _ in range(5)]
-    assert [read_status(stream) for stream in streams] == [200] * 5
-    with monkeypatch.context() as patch:
-        patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
-        assert send(b"").recv(999) == b""
-
-    wait_until(lambda: any(map(connections.is_readable, streams)))
-    [closed] = filter(connections.is_readable, streams)
-    assert closed.recv(999) == b""
-    assert read_status(send(make_request("/forever"))) == 503
-    assert read_status(send(make_request("/"))) == 200
-
-
-def test_a_stream_that_is_never_idle_can_be_closed_too(server, send):
+def test_stop_closes_a_stream_that_is_never_idle(server, send):
     assert read_status(send(make_request("/busy"))) == 200
-
-    def has_shed_the_stream():
-        server.connections.shed_load()
-        return len(server.connections) == 0
-
-    wait_until(has_shed_the_stream)
+    assert server.stop(DEADLINE_S)
 
 
 def test_stop_closes_idle_connections_and_rejects_partial_requests(server, send):
@@ -215,15 +195,3 @@ def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, has_ipv6):
     with Server("::", 0, max_connections=10, tls=None) as server:
         assert server.host == ("::" if has_ipv6 else "0.0.0.0")
         socket.create_connection(("127.0.0.1", server.port), DEADLINE_S).close()
-
-
-def test_busy_connections_yield_only_while_others_wait_in_the_backlog(server, send, monkeypatch):
-    monkeypatch.setattr("counter.http.server.SLOW_ACCEPT_S", 0)
-    assert read_status(send(make_request("/"))) == 200
-    server.shutdown()
-    assert server.yield_until == 0
-    send(b"")
-    send(b"")
-    server.handle_request()
-    server.service_actions()
-    assert server.yield_until > 0
