@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from counter.http import connections
-from counter.http.connections import Phase
+from counter.http.connections import ConnectionPhase
 from counter.http.protocol import HttpError, Response
 from counter.http.server import Server
 from tests.helpers import DEADLINE_S, wait_until
@@ -148,13 +148,13 @@ def test_streams_leave_room_for_other_requests(send):
 @pytest.mark.parametrize("data", PARTIAL_REQUESTS)
 def test_incomplete_request_times_out(send, monkeypatch, data):
     client = send(data)
-    monkeypatch.setitem(connections.TIMEOUTS_S, Phase.READING, 0)
+    monkeypatch.setitem(connections.TIMEOUTS_S, ConnectionPhase.READING, 0)
     assert read_status(client) == 408
 
 
 def test_client_that_never_reads_is_disconnected(server, send, monkeypatch):
     assert read_status(send(make_request("/large"))) == 200
-    monkeypatch.setitem(connections.TIMEOUTS_S, Phase.WRITING, 0)
+    monkeypatch.setitem(connections.TIMEOUTS_S, ConnectionPhase.WRITING, 0)
     monkeypatch.setattr(connections, "STALL_S", 0)
     wait_until(lambda: not server.connections)
 
