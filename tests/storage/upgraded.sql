@@ -1,9 +1,9 @@
--- A dump of a data file written by version 2.0.0.
+-- A data file that was written by version 2.0.0, and whose rows 2.1.0 kept when upgrading it.
 PRAGMA application_id = 1131312242;
-PRAGMA user_version = 4;
+PRAGMA user_version = 5;
 BEGIN TRANSACTION;
 CREATE TABLE cluster(name TEXT, node TEXT, place TEXT);
-INSERT INTO "cluster" VALUES('test','33333333-0000-8000','3880878840726070025/2146574');
+INSERT INTO "cluster" VALUES('test','','3880878840726070025/2146574');
 CREATE TABLE history(
     id INTEGER PRIMARY KEY, replica TEXT UNIQUE NOT NULL, through INTEGER NOT NULL, crc INTEGER
 );
