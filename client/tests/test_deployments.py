@@ -39,7 +39,7 @@ def application(environment, start_response):
 """
 
 LIMITED_APP = """
-import counter_limits  # the 2.0 import path
+import counter_client.limits
 from flask import Flask
 from flask_limiter import Limiter
 
@@ -200,7 +200,7 @@ def wheel(tmp_path_factory):
 SMOKE_TEST = """
 import sys
 from counter_client import Counters
-from counter_testing import FakeCounters  # the 2.0 import path
+from counter_client.testing import FakeCounters
 
 with Counters(sys.argv[1]) as counters, counters.buffer() as buffer:
     counters.increment("wheels", 2)
