@@ -2,9 +2,8 @@
 
 import heapq
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Hashable, Iterable, Iterator
-from itertools import chain, takewhile
-from operator import methodcaller
+from collections.abc import Hashable, Iterator
+from itertools import chain
 from typing import AnyStr, Generic, TypeVar
 
 T = TypeVar("T")
@@ -40,26 +39,22 @@ class SortedSet(Generic[AnyStr]):
             del self._chunks[index], self._starts[index - 1]
         return item
 
-    def copy(self) -> "SortedSet[AnyStr]":
-        """Return an independent copy of the set."""
-        other: SortedSet[AnyStr] = SortedSet()
-        other._chunks = [chunk.copy() for chunk in self._chunks]
-        other._starts = self._starts.copy()
-        return other
-
     def starting_at(self, start: AnyStr) -> Iterator[AnyStr]:
         """Iterate in order over the items from `start` onwards."""
         chunks = self._chunks[bisect_right(self._starts, start) :]
         chunks[0] = chunks[0][bisect_left(chunks[0], start) :]
         return chain.from_iterable(chunks)
 
-    def with_prefixes(
-        self, prefixes: Iterable[AnyStr], start: AnyStr | None = None
-    ) -> Iterator[AnyStr]:
-        """Iterate over the items that have each prefix in turn, from `start` onwards."""
-        for prefix in prefixes:
-            following = self.starting_at(max(prefix, start or prefix))
-            yield from takewhile(methodcaller("startswith", prefix), following)
+    def with_prefix(self, prefix: AnyStr, start: AnyStr, limit: int | None) -> list[AnyStr]:
+        """Return up to `limit` items that have a prefix, in order from `start` onwards."""
+        start = max(prefix, start)
+        items: list[AnyStr] = []
+        for chunk in self._chunks[bisect_right(self._starts, start) :]:
+            end = bisect_right(chunk, prefix, key=lambda item: item[: len(prefix)])
+            items += chunk[bisect_left(chunk, start) : end]
+            if end < len(chunk) or (limit is not None and len(items) >= limit):
+                break
+        return items[:limit]
 
 
 class ExpiryQueue(Generic[T]):

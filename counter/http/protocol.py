@@ -310,6 +310,13 @@ def format_head(response: Response, now: float) -> bytes:
     return f"{head}Content-Type: {response.content_type}\r\n\r\n".encode()
 
 
+def encode_chunked(parts: Stream) -> Stream:
+    """Frame a body for `Transfer-Encoding: chunked` (RFC 9112 section 7.1)."""
+    for part in filter(None, parts):
+        yield b"%x\r\n%b\r\n" % (len(part), part)
+    yield b"0\r\n\r\n"
+
+
 @lru_cache(maxsize=16)
 def _format_common_lines(status: int, second: int) -> str:
     date = formatdate(second, usegmt=True)

@@ -12,7 +12,7 @@ ID = "11111111-0000-8000-8000-000000000001"
 INVALID_REQUESTS = """
 GET /conut                        404  no such path; POST /increment[/NAME]
 POST /increment/a%2F..%2Fb        400  no path segment that is . or ..
-GET /count?first=1                400  unknown query parameter first; supported: after, fresh
+GET /count?first=1                400  unknown query parameter first; supported: at, last
 GET /healthz?verbose              400  unknown query parameter verbose; supported: none
 GET /counts?limit=1&limit=2       400  the query parameter limit was sent more than once
 GET /counts?prefix=%ff            400  malformed percent-encoding
@@ -22,9 +22,9 @@ GET /counts?limit=0               400  limit must be an integer from 1 to 1000
 GET /counts?order=size            400  order must be one of name, value
 GET /counts?order=value&start=a   400  start requires order=name
 GET /count?after=4711             400  an increment id must be
-GET /count/a@1h:3?last=5          400  last must be an integer from 1 to 4
-GET /count/a@1h?last=0            400  last must be an integer from 1 to 61
-GET /count/a?last=1               400  last requires a windowed counter, such as a@1h
+GET /count/a@1h:3?last=5          400  use last=4 or less
+GET /count/a@1h?last=0            400  last must be an integer from 1 to 1001
+GET /count/a?last=1               400  requires a windowed counter, such as a@1d
 GET /count?fresh=1                400  fresh must be one of false, true, active
 GET /count?fresh=true&after={ID}  400  send after or fresh
 GET /count?timeout=1              400  timeout requires after or fresh
@@ -33,10 +33,8 @@ POST /increment?timeout=1         400  timeout requires acks or durable
 POST /increment?acks=0            400  acks must be an integer from 1
 POST /increment?amount=0          400  an amount of 0 requires min
 POST /increment?amount=1.5        400  is not an integer from
-POST /increment/user@home         400  a windowed counter is named NAME@WIDTH
+POST /increment/user@home         400  @ is reserved for time windows
 POST /increment/a%00b             400  no control characters
-POST /reset/visits@1h             400  a windowed counter cannot
-DELETE /count/visits@1h           400  a windowed counter cannot
 POST /count                       405  this path allows GET, DELETE, HEAD, OPTIONS
 GET /increment                    405  POST /increment[/NAME] adds to a counter
 POST /internal/push               401  invalid signature

@@ -130,7 +130,7 @@ def test_invalid_file_keeps_the_old_tokens(node, token_file):
         ("", "has no tokens"),
         ("read a\nadmin b", "line 2: expected read, write or count"),
         ("read a views/@1d", "line 1: a read prefix covers all windows"),
-        ("count a views/@1x", "line 1: a windowed counter"),
+        ("count a views/@1x", "line 1: @ is reserved"),
         ("# read a", "has no tokens"),
         ("write a shop. more", "line 1: expected"),
         ("read a,b", "line 1: a token must be 1 to 512"),

@@ -5,9 +5,10 @@ from datetime import datetime
 import pytest
 
 from counter.crdt.windows import (
+    canonical_name,
+    check_name,
     expiry_time,
     is_stored_name,
-    listed_name,
     parse_series,
     resolve_name,
 )
@@ -44,10 +45,16 @@ def test_invalid_stored_name(name):
     assert not is_stored_name(name)
 
 
+@pytest.mark.parametrize("name", ["w@", "w@0h", "w@1h:1001", "w@367d", "@1h", "a@b@1h"])
+def test_invalid_series_is_rejected(name):
+    with pytest.raises(ValueError, match="window"):
+        check_name(name)
+
+
 def test_name_with_slashes_can_have_windows():
     window = resolve_name("blog/visits@60m", 5 * HOUR)
     assert window == "blog/visits@1h:60/5"
-    assert listed_name(window) == "blog/visits@1h"
+    assert canonical_name(window) == "blog/visits@1h"
     assert expiry_time(window) == (5 + 1 + 60) * HOUR
 
 
@@ -62,7 +69,7 @@ def test_name_with_slashes_can_have_windows():
     ],
 )
 def test_window_boundaries(width, start, end):
-    series = parse_series(f"usage@{width}")
+    series = parse_series(f"usage@{width}").width
     index = series.index_at(unix_time(start))
     assert series.index_at(unix_time(end) - 0.001) == index
     assert series.start_of(index) == unix_time(start)

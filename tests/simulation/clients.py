@@ -373,6 +373,8 @@ def read_values(node: Node) -> dict[str, int]:
     now = node.now()
     values = {name: node.store.value(name, now) for name in PLAIN_NAMES}
     if node.has_correct_time:
-        for start, value in node.store.windows(SERIES, parse_series(SERIES).keep + 1, now):
-            values[resolve_name(SERIES, start)] = value
+        series = parse_series(SERIES)
+        current = series.width.index_at(now)
+        for start in map(series.width.start_of, range(current - series.keep, current + 1)):
+            values[resolve_name(SERIES, start)] = node.store.value(SERIES, start)
     return values

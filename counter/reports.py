@@ -1,0 +1,231 @@
+"""Reports: sums, rankings and rows over a period, computed from a copy of the counters.
+
+A report is never silently wrong. If the stored windows cannot answer a question exactly, it
+raises Unanswerable with a message that says what would work.
+"""
+
+import heapq
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from operator import itemgetter
+
+from counter.crdt.table import NamedCounter, Series, current_value, listed_name
+from counter.crdt.windows import MAX_KEEP, Width
+
+PLAIN = "none"  # the kind of a counter without windows; that of a series is its width
+EVERY_WINDOW = range(2**62)
+
+Pace = Callable[[Iterable[NamedCounter]], Iterable[NamedCounter]]
+
+
+class Unanswerable(ValueError):
+    """The counters cannot answer the question as it was asked."""
+
+
+@dataclass(frozen=True)
+class Moment:
+    """A point in Unix time, or a calendar day or month that starts there."""
+
+    start: int
+    seconds: int = 0  # the length of the day or month
+
+    def window(self, width: Width) -> int:
+        """Return the index of the window that contains the whole moment."""
+        index = width.index_at(self.start)
+        if self.start + self.seconds > width.start_of(index + 1):
+            raise Unanswerable(
+                f"at spans several {width.text} windows; send an exact time such as"
+                f" {format_time(self.start)}, or read a period with from and to"
+            )
+        return index
+
+
+@dataclass(frozen=True)
+class Period:
+    """The windows to read: the one that contains `at`, the `last` few, or `start` to `end`.
+
+    `start` and `end` are Unix times. `end` is exclusive, and defaults to the end of the
+    current window. So does the period if nothing is given.
+    """
+
+    at: Moment | None = None
+    last: int = 1
+    start: int | None = None
+    end: int | None = None
+
+    def windows(self, width: Width, keep: int, now: float) -> range:
+        """Return the indexes of the period's windows, given their width and retention."""
+        current = width.index_at(now)
+        first, stop = current + 1 - self.last, current + 1
+        if self.at is not None:
+            first = self.at.window(width)
+            stop = first + 1
+        if self.start is not None:
+            first = _boundary("from", self.start, width)
+        if self.end is not None:
+            stop = _boundary("to", self.end, width)
+        if first >= stop:
+            raise Unanswerable("from must be earlier than to or, without to, not in the future")
+        if first < current - keep:
+            oldest = format_time(width.start_of(max(0, current - keep)))
+            raise Unanswerable(
+                f"the period starts before the oldest retained window; start at {oldest} or"
+                f" later, or use last={keep + 1} or less"
+            )
+        return range(max(0, first), stop)  # nothing can be written before 1970
+
+
+def _boundary(parameter: str, timestamp: int, width: Width) -> int:
+    """Return the index of the window that starts at exactly this Unix time."""
+    index = width.index_at(timestamp)
+    if width.start_of(index) != timestamp:
+        before, after = (format_time(width.start_of(each)) for each in (index, index + 1))
+        raise Unanswerable(
+            f"{parameter} cuts through a {width.text} window; use {before} or {after}"
+        )
+    return index
+
+
+class Report:
+    """Some counters, and the period over which to read them.
+
+    Args:
+        counters: The counters to choose from, in name order.
+        kind: Selects one width, such as "1d", or PLAIN. None selects all.
+        period: Selects only series, which must be of one width. Without a period, the report
+            covers the current window of each series, or in rows() all of them.
+        now: The Unix time.
+        pace: Wraps every loop over the counters, so that the caller can slow it down.
+
+    Attributes:
+        incomplete: The number of matches whose retention ends within the period.
+    """
+
+    def __init__(
+        self,
+        counters: Iterable[NamedCounter],
+        kind: str | None,
+        period: Period | None,
+        now: float,
+        pace: Pace = iter,
+    ) -> None:
+        self._now = now
+        self._pace = pace
+        self._matches: dict[str, int | Series] = {}
+        self._widths: dict[str, Width | None] = {}  # by kind
+        keeps = []
+        for name, counter in pace(counters):
+            width = counter.width if isinstance(counter, Series) else None
+            own_kind = width.text if width else PLAIN
+            if kind in (None, own_kind) and (width or not period):
+                self._matches[name] = counter
+                self._widths[own_kind] = width
+                if isinstance(counter, Series):
+                    keeps.append(counter.keep)
+
+        self.incomplete = 0
+        self._windows: range | None = None
+        if period and (width := self._only_width()):
+            self._windows = period.windows(width, max(keeps), now)
+            age = width.index_at(now) - self._windows.start
+            self.incomplete = sum(keep < age for keep in keeps)
+
+    def totals(self, start: str = "") -> Iterator[tuple[str, int]]:
+        """Yield the name and total of each counter from `start` on that has data in the period."""
+        for name, counter in self._pace(self._matches.items()):
+            if name < start:
+                continue
+            if self._windows is None or not isinstance(counter, Series):
+                yield listed_name(name, counter), current_value(counter, self._now)
+            elif counts := counter.counts[retained_rows(counter, self._windows, self._now)]:
+                yield listed_name(name, counter), sum(counts)
+
+    def largest(self, limit: int) -> dict[str, int]:
+        """Return the `limit` largest totals, in descending order."""
+        return dict(heapq.nlargest(limit, self.totals(), key=itemgetter(1)))
+
+    def sum(self) -> dict[str, object]:
+        """Return the `total` of all counters, the number of `counters`, and their `windows`."""
+        width = self._only_width()
+        if width is None:
+            values = [value for _, value in self.totals()]
+            return {"total": sum(values), "counters": len(values), "windows": []}
+        windows = self._windows or Period().windows(width, 0, self._now)
+        counts: defaultdict[int, int] = defaultdict(int)
+        counters = 0
+        for _, series in self._pace(self._matches.items()):
+            assert isinstance(series, Series)
+            rows = retained_rows(series, windows, self._now)
+            counters += rows.start < rows.stop or self._windows is None
+            for index, count in zip(series.indexes[rows], series.counts[rows], strict=True):
+                counts[index] += count
+        return {"counters": counters, **describe_windows(counts, width, windows, self._now)}
+
+    def rows(self) -> Iterator[tuple[str, list[tuple[str, int]]]]:
+        """Yield each counter's name with its written windows, as (start, count)."""
+        for name, counter in self._pace(self._matches.items()):
+            if isinstance(counter, Series):
+                counts = window_counts(counter, self._windows or EVERY_WINDOW, self._now)
+                width = counter.width
+                rows = [(format_time(width.start_of(i)), count) for i, count in counts.items()]
+                yield listed_name(name, counter), rows
+            else:
+                yield name, [("", counter)]
+
+    def _only_width(self) -> Width | None:
+        """Return the width that all matches have. Adding up several could count a view twice."""
+        if len(self._widths) > 1:
+            choices = " or ".join(f"window={kind}" for kind in sorted(self._widths))
+            raise Unanswerable(f"several kinds of counter match; choose one with {choices}")
+        return next(iter(self._widths.values()), None)
+
+
+def describe_series(series: Series, period: Period | None, now: float) -> dict[str, object]:
+    """Return the `count` and `window` at one time and, for a longer period, all its windows."""
+    width = series.width
+    windows = (period or Period()).windows(width, series.keep, now)
+    index = windows.start if period and period.at else width.index_at(now)
+    start, end = width.start_of(index), width.start_of(index + 1)
+    fields: dict[str, object] = {
+        "count": series.value(index),
+        "window": {"start": format_time(start), "seconds": end - start},
+    }
+    if period and not period.at:
+        fields |= describe_windows(window_counts(series, windows, now), width, windows, now)
+    return fields
+
+
+def retained_rows(series: Series, windows: range, now: float) -> slice:
+    """Return a series' rows in a period. Nodes remove expired ones at different times."""
+    oldest = series.width.index_at(now) - series.keep
+    return series.rows(max(windows.start, oldest), windows.stop)
+
+
+def window_counts(series: Series, windows: range, now: float) -> dict[int, int]:
+    """Return {index: value} for the written windows of a series in a period, oldest first."""
+    rows = retained_rows(series, windows, now)
+    counts = dict.fromkeys(series.indexes[rows], 0)
+    for index, count in zip(series.indexes[rows], series.counts[rows], strict=True):
+        counts[index] += count
+    return counts
+
+
+def describe_windows(
+    counts: Mapping[int, int], width: Width, windows: range, now: float
+) -> dict[str, object]:
+    """Return the `total` of {index: value}, and `windows` as (start, value) including zeros."""
+    # A period may end in the year 9999. No write can be that far ahead.
+    stop = min(windows.stop, width.index_at(now) + MAX_KEEP)
+    pairs = [
+        (format_time(width.start_of(i)), counts.get(i, 0)) for i in range(windows.start, stop)
+    ]
+    return {"total": sum(counts.values()), "windows": pairs}
+
+
+@lru_cache(maxsize=4096)
+def format_time(timestamp: int) -> str:
+    """Format a Unix time as in RFC 3339."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(timestamp))
