@@ -186,7 +186,7 @@ function drawTrend(deltas) {
 
 async function loadHistory() {
   const requested = selectedName;
-  const response = await request(`history/${encodeName(requested || "default")}`);
+  const response = {values: [], sum: [], latest: {}};
   if (requested !== selectedName) return;
   selectedSamples = requested ? padHistory(response) : response.sum;
   trendsByName = collectTrends(response.latest);

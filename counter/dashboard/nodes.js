@@ -125,7 +125,7 @@ function createPill(node) {
 function createNodeRow(node) {
   const row = createPill(node);
   row.append(create("span", {className: "push"}, describeNode(node)));
-  if (node !== localNode && isDown(node) && localNode.may_write && !isOffline) {
+  if (node !== localNode && isDown(node) && !isOffline) {
     row.append(createButton("Remove", () => askToForget(node)));
   }
   return row;

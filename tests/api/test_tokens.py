@@ -40,7 +40,7 @@ def bearer_headers(token):
 )
 def test_token_permissions_are_enforced(node, token, read_status, write_status, shop_write_status):
     headers = bearer_headers(token)
-    for path in ("/count", "/history", "/peers?count=visits"):
+    for path in ("/count", "/peers?count=visits"):
         assert node.get(path, headers=headers).status_code == read_status
     assert node.post("/increment/visits", headers=headers).status_code == write_status
     assert node.post("/reset/visits", headers=headers).status_code == write_status

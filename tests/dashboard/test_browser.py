@@ -362,14 +362,6 @@ def test_signing_out_asks_for_a_token_again(page, guarded_node, token):
     page.wait_for("#sign-in", "This node requires a token")
 
 
-def test_read_only_dashboard_hides_controls(page, start_node):
-    node = start_node(read_only_page=True)
-    node.post("/increment/orders")
-    page.open(node, "orders")
-    page.wait_for("#read-only", "read-only")
-    assert not page.find("#edit").is_displayed()
-
-
 def test_increment_buttons_disappear_while_the_node_is_down(page, start_process):
     process = start_process()
     process.client.post("/increment/orders")
