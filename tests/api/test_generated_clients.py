@@ -52,6 +52,7 @@ const listing = await client.GET("/counts", { params: { query: { prefix: "pages/
 const rejected = await client.POST("/increment/{name}", {
   params: { path: page, query: { max: 3 } },
 });
+if (typeof listing.data === "string") throw new Error("only format=csv returns a string");
 console.log(count.data?.count, series.data?.total);
 console.log(listing.data?.counts[page.name], rejected.error?.status);
 """

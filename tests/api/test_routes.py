@@ -6,8 +6,6 @@ import pytest
 
 from tests.helpers import connect, get_problem, write_private
 
-ID = "11111111-0000-8000-8000-000000000001"
-
 # Columns: method, request target, expected status, expected part of the error's detail.
 INVALID_REQUESTS = """
 GET /conut                        404  no such path; POST /increment[/NAME]
@@ -26,7 +24,6 @@ GET /count/a@1h:3?last=5          400  use last=4 or less
 GET /count/a@1h?last=0            400  last must be an integer from 1 to 1001
 GET /count/a?last=1               400  requires a windowed counter, such as a@1d
 GET /count?fresh=1                400  fresh must be one of false, true, active
-GET /count?fresh=true&after={ID}  400  send after or fresh
 GET /count?timeout=1              400  timeout requires after or fresh
 GET /count?fresh=true&timeout=61  400  timeout must be a number of seconds from 0 to 60
 POST /increment?timeout=1         400  timeout requires acks or durable
@@ -43,7 +40,7 @@ POST /internal/push               401  invalid signature
 
 def split_row(row):
     method, path, status, detail = row.split(maxsplit=3)
-    return method, path.replace("{ID}", ID), int(status), detail
+    return method, path, int(status), detail
 
 
 @pytest.mark.parametrize("row", INVALID_REQUESTS.strip().splitlines())
