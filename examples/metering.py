@@ -33,15 +33,20 @@ def main() -> None:
     usage = (str(uuid4()), "acme", 1200, now)
     late_usage = (str(uuid4()), "acme", 900, last_month)
     refund = (str(uuid4()), "acme", -200, last_month)
+    other_usage = (str(uuid4()), "bolt", 50, last_month)
 
     redis = Redis.from_url(os.environ.get("REDIS_URL", "redis://localhost"))
     queue = Queue("metering", connection=redis)
-    for event in (usage, usage, late_usage, refund):  # the first is delivered twice
+    for event in (usage, usage, late_usage, refund, other_usage):  # the first is delivered twice
         queue.enqueue("metering.record_usage", *event, retry=Retry(max=3))
     Worker([queue], connection=redis).work(burst=True, logging_level="WARNING")
 
-    for month, tokens in counters.windows("tokens/acme@1mo:24", last=2):
-        print(f"{month:%B %Y}: {tokens:,} tokens")
+    print(f"Invoices for {last_month:%B %Y}")
+    # `fresh` makes the report include the usage that every node has counted, or fail.
+    for name, tokens in counters.counts("tokens/", at=last_month, fresh=True):
+        customer = name.removeprefix("tokens/").partition("@")[0]
+        print(f"{customer}: {tokens:,} tokens")
+    print(f"This month so far: {counters.sum('tokens/').total:,} tokens")
 
 
 if __name__ == "__main__":

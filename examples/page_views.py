@@ -28,11 +28,14 @@ def count_view(response: Response) -> Response:
 
 
 @app.get("/stats")
-def stats() -> dict[str, int]:
-    """Return today's ten most viewed pages."""
+def stats() -> dict[str, object]:
+    """Return the last seven days' total and their ten most viewed pages."""
     views.flush()
-    top = counters.top("views/", limit=10)
-    return {name.removeprefix("views").removesuffix(DAILY): count for name, count in top}
+    top = counters.top("views/", limit=10, last=7)
+    return {
+        "total": counters.sum("views/", last=7).total,
+        "pages": {name.removeprefix("views").removesuffix(DAILY): count for name, count in top},
+    }
 
 
 @app.get("/")

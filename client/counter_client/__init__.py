@@ -9,7 +9,7 @@
 A node that fails to respond may or may not have applied the request. By default, writes
 therefore carry an idempotency key, which makes them safe to retry at any other node.
 
-The API is in client.py, and the transport package delivers its requests.
+The API is in client.py and reports.py, and the transport package delivers its requests.
 """
 
 from .buffer import Buffer
@@ -24,6 +24,7 @@ from .results import (
     NotSafeYet,
     OutOfBounds,
     Refused,
+    Sum,
     Unreachable,
 )
 from .transport.node import read_token
@@ -41,6 +42,7 @@ __all__ = [
     "NotSafeYet",
     "OutOfBounds",
     "Refused",
+    "Sum",
     "Unreachable",
     "escape_name",
     "main",

@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from datetime import date, datetime, tzinfo
 
 from .names import WindowSpec, split_batch, window_spec
 from .results import MayHaveCounted, Refused
@@ -39,9 +40,17 @@ class Buffer:
     """
 
     def __init__(
-        self, write: Write, clock: ClusterClock, interval: float, capacity: int, timeout: float
+        self,
+        write: Write,
+        clock: ClusterClock,
+        interval: float,
+        capacity: int,
+        timeout: float,
+        tz: tzinfo | None = None,
     ) -> None:
-        self._sender = ProcessLocal(lambda: Sender(write, clock, interval, capacity, timeout))
+        if not isinstance(tz, tzinfo | None):  # or else every `add` would fail
+            raise TypeError('tz must be a tzinfo, such as zoneinfo.ZoneInfo("Asia/Tokyo")')
+        self._sender = ProcessLocal(lambda: Sender(write, clock, interval, capacity, timeout, tz))
 
     def add(self, name: str, amount: int = 1) -> None:
         """Queue an increment without waiting for the cluster.
@@ -95,20 +104,21 @@ class Batch:
     """Sums that belong to the same time window, or that have no window.
 
     Attributes:
+        spec: The windows of the batch's counters, or None if they are plain counters.
         first_added: The monotonic time of the first increment.
         last_added: The monotonic time of the latest increment.
         key: The idempotency key of an attempt that may have been counted. Retries reuse it.
-        at: The Unix time that selects the window.
+        at: The Unix time or local date that selects the window.
         time_was_rejected: A node has rejected `at` once. The batch gets one more attempt, for
             which the clock is synced again unless `key` forces it to repeat the same `at`.
     """
 
-    is_windowed: bool
+    spec: WindowSpec | None
     first_added: float
     last_added: float
     amounts: dict[str, int] = field(default_factory=dict)
     key: str | None = None
-    at: float | None = None
+    at: float | date | None = None
     time_was_rejected: bool = False
 
     def split(self) -> list["Batch"]:
@@ -130,19 +140,26 @@ class Sender:
     """
 
     def __init__(
-        self, write: Write, clock: ClusterClock, interval: float, capacity: int, timeout: float
+        self,
+        write: Write,
+        clock: ClusterClock,
+        interval: float,
+        capacity: int,
+        timeout: float,
+        tz: tzinfo | None,
     ) -> None:
         self._write = write
         self._clock = clock
         self._interval = interval
         self._capacity = capacity
         self._timeout = timeout
+        self._tz = tz
         self._pid = os.getpid()
 
         self._changed = threading.Condition()  # guards everything below
-        # The batches that still accept increments, by (window spec, window start). Counters
-        # without a window share the batch under None.
-        self._open: dict[tuple[WindowSpec, int] | None, Batch] = {}
+        # The batches that still accept increments, by (window spec, window start or local date).
+        # Counters without a window share the batch under None.
+        self._open: dict[tuple[WindowSpec, int | date] | None, Batch] = {}
         self._open_sums = 0
         self._queue: list[Batch] = []
         self._rounds_started = 0
@@ -160,12 +177,13 @@ class Sender:
         """Add to a sum, starting the thread if necessary."""
         now = self._clock.monotonic()
         spec = window_spec(name)
-        window = (spec, spec.start(now + self._clock.offset)) if spec else None
+        window = None
+        if spec:
+            timestamp = now + self._clock.offset
+            window = (spec, self._local_date(spec, timestamp) or spec.start(timestamp))
         is_first_drop = False
         with self._changed:
-            batch = self._open.get(window) or Batch(
-                is_windowed=spec is not None, first_added=now, last_added=now
-            )
+            batch = self._open.get(window) or Batch(spec, first_added=now, last_added=now)
             if name in batch.amounts or self._open_sums < self._capacity:
                 self._open[window] = batch
                 self._add_to(batch, name, amount, now)
@@ -222,6 +240,12 @@ class Sender:
         if pending := self.pending():
             log.warning("buffer closed with unacknowledged increments: amounts=%s", pending)
         return succeeded
+
+    def _local_date(self, spec: WindowSpec, timestamp: float) -> date | None:
+        """Return the date in the buffer's time zone, if it has one and dates select windows."""
+        if self._tz is None or not spec.is_whole_days:
+            return None
+        return datetime.fromtimestamp(timestamp, self._tz).date()
 
     def _close_at_exit(self) -> None:
         with self._changed:
@@ -308,10 +332,11 @@ class Sender:
         Raises:
             CounterError: The attempt failed, and the same batch should be retried.
         """
-        if batch.is_windowed and batch.key is None:  # a retry has to repeat the same time
+        if batch.spec and batch.key is None:  # a retry has to repeat the same time
             self._clock.sync(ends_at, force=batch.time_was_rejected)
             # The midpoint stays inside the window even if the offset has shifted slightly.
-            batch.at = (batch.first_added + batch.last_added) / 2 + self._clock.offset
+            midpoint = (batch.first_added + batch.last_added) / 2 + self._clock.offset
+            batch.at = self._local_date(batch.spec, midpoint) or midpoint
         if os.getpid() != self._pid:
             return []  # the process forked during the sync, and the parent sends this batch
         try:

@@ -6,15 +6,16 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
-from datetime import datetime
+from datetime import tzinfo
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
 from . import cluster
 from .buffer import Buffer
-from .names import split_batch, window_spec
+from .names import split_batch
+from .reports import ReadOptions, Reports
 from .results import (
     Cluster,
     Count,
@@ -24,6 +25,7 @@ from .results import (
     NotSafeYet,
     Unreachable,
 )
+from .times import Time, format_time
 from .transport.node import (
     ConnectionOptions,
     Outcome,
@@ -39,13 +41,15 @@ from .transport.router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
 from .transport.sessions import new_key
 from .transport.streams import EventStreams
 
+if TYPE_CHECKING:
+    from typing_extensions import Unpack  # in `typing` from Python 3.11
+
 NO_KEY = ""  # passing this key to `increment` turns deduplication off
 MAX_SERVER_WAIT_S = 60.0
 MAX_TRACKED_REPLICAS = 8
-PAGE_SIZE = 1000  # the maximum number of counters that a node lists in one response
 
 
-class Counters:
+class Counters(Reports):
     """A client for a whole cluster. Create one per process; it is thread-safe and fork-safe.
 
     Unless a method says otherwise, it raises `Refused` if the cluster rejects the request,
@@ -59,13 +63,13 @@ class Counters:
             to $COUNTER_TOKEN, then to the contents of $COUNTER_TOKEN_FILE.
         ca_file: Certificates to trust for HTTPS. Defaults to $COUNTER_CA.
         cert: The paths of a client certificate and its private key.
-        timeout: Seconds allowed for one attempt at one node.
+        timeout: Seconds allowed for one attempt at one node. Reports get most of `deadline`.
         connect_timeout: Seconds allowed for a TCP handshake.
         deadline: Seconds allowed for a whole call, including retries.
         connect_deadline: A shorter deadline that applies while no node accepts connections.
             With 0, calls fail immediately during an outage.
-        own_writes: Make `count` and `windows` include this client's earlier writes, whichever
-            node responds. `top`, `counts` and `watch` are always eventually consistent.
+        own_writes: Make every read except `watch` include this client's earlier writes,
+            whichever node responds.
         discover: Ask `servers` for their peers, and send requests to those as well.
         sticky: Send a counter's reads and writes to the same node while it is healthy. By
             default, only increments with `min` or `max` are routed this way.
@@ -129,7 +133,7 @@ class Counters:
         *,
         min: int | None = None,
         max: int | None = None,
-        at: datetime | float | None = None,
+        at: Time | None = None,
         key: str | None = None,
         acks: int = 1,
         durable: bool = False,
@@ -143,7 +147,8 @@ class Counters:
             min: Reject the increment if the result would be lower.
             max: Reject the increment if the result would be higher. All clients send a
                 counter's bounded increments to the same node while it is healthy.
-            at: When the event happened, as an aware datetime or Unix time. Selects the window.
+            at: When the event happened, which selects the window: an aware datetime, Unix time,
+                a date in any time zone, or a string such as "2026-11".
             key: Calls with the same key count once. By default, a key is generated. "" turns
                 deduplication off, so a retry after a lost response may count twice.
             acks: Wait until this many nodes have applied the increment.
@@ -158,10 +163,9 @@ class Counters:
             NotSafeYet: The increment was counted, but `acks` or `durable` timed out.
             ValueError: `name` is empty, `key` is not visible ASCII, or `at` has no time zone.
         """
-        query = {"amount": amount, "min": min, "max": max, "at": _format_time(at)}
+        query = {"amount": amount, "min": min, "max": max, "at": format_time(at)}
         query |= self._wait_options(acks, durable, deadline)
-        affinity = self._affinity(name, bounded=min is not None or max is not None)
-        request = Request("POST", _counter_path("increment", name), query, affinity=affinity)
+        request = self._counter_request("POST", "increment", name, query)
         ends_at = self._ends_at(deadline)
         if amount == 0:  # nothing is written, so no key is needed and there is no id to track
             return self._router.call(request, ends_at).count()
@@ -173,7 +177,7 @@ class Counters:
         self,
         amounts: Mapping[str, int],
         *,
-        at: datetime | float | None = None,
+        at: Time | None = None,
         key: str | None = None,
         acks: int = 1,
         durable: bool = False,
@@ -191,7 +195,7 @@ class Counters:
             MayHaveCounted: Some parts may have been counted. Retry the whole batch with
                 `key=error.key` to complete it.
         """
-        query = {"at": _format_time(at), **self._wait_options(acks, durable, deadline)}
+        query = {"at": format_time(at), **self._wait_options(acks, durable, deadline)}
         ends_at = self._ends_at(deadline)
         parts = [
             Request("POST", "/increments", query, json.dumps(part).encode())
@@ -204,8 +208,10 @@ class Counters:
         batch_key = key or new_key(self._router.clock.now())
         return self._write_parts(parts, batch_key, ends_at)
 
-    def reset(self, name: str, to: int = 0, *, key: str | None = None) -> Count:
-        """Set a counter to `to` and return its value.
+    def reset(
+        self, name: str, to: int = 0, *, at: Time | None = None, key: str | None = None
+    ) -> Count:
+        """Set a counter, or its window at `at` (by default, now), to `to` and return its value.
 
         Concurrent increments that have not reached the node yet are added on top. Calls with
         the same `key` take effect once. If `key` is omitted or empty, one is generated.
@@ -214,12 +220,22 @@ class Counters:
             NotCounted: The reset was rejected, or no node accepted it. Nothing was changed.
             MayHaveCounted: The response was lost. Retry with `key=error.key`.
         """
-        request = Request(
-            "POST", _counter_path("reset", name), {"to": to}, affinity=self._affinity(name)
-        )
+        request = self._counter_request("POST", "reset", name, {"to": to, "at": format_time(at)})
         return self._write(request, key, self._ends_at()).count()
 
-    def buffer(self, *, interval: float = 0.05, most: int = 100_000, acks: int = 1) -> Buffer:
+    def delete(self, name: str, *, key: str | None = None) -> Count:
+        """Erase a counter with all its windows. Otherwise, this works like `reset`."""
+        request = self._counter_request("DELETE", "count", name, {})
+        return self._write(request, key, self._ends_at()).count()
+
+    def buffer(
+        self,
+        *,
+        interval: float = 0.05,
+        most: int = 100_000,
+        acks: int = 1,
+        tz: tzinfo | None = None,
+    ) -> Buffer:
         """Return a buffer that sums increments and sends them in the background.
 
         Args:
@@ -227,56 +243,30 @@ class Counters:
             most: The buffer's capacity, in distinct counters and windows. When it is full,
                 increments of any other counter are dropped.
             acks: The number of nodes that should apply each batch.
+            tz: The time zone in which days, weeks and months begin, such as
+                `ZoneInfo("Asia/Tokyo")`. Defaults to UTC.
         """
         write = partial(self._write_buffered, acks=acks)
-        return Buffer(write, self._router.clock, interval, capacity=most, timeout=self._deadline_s)
+        return Buffer(write, self._router.clock, interval, most, self._deadline_s, tz)
 
-    def count(
-        self,
-        name: str = "default",
-        *,
-        fresh: bool | Literal["active"] = False,
-        after: str = "",
-        deadline: float | None = None,
-    ) -> Count:
-        """Return a counter's value, or 0 if it does not exist.
+    def count(self, name: str = "default", **options: "Unpack[ReadOptions]") -> Count:
+        """Return a counter's value or its sum over a period, or 0 if it does not exist.
 
-        Args:
-            name: A counter name. For a windowed counter, the current window is read.
+        A period is one of `at`, `last`, or `start` with an optional `end`. Without one, a
+        windowed counter's current window is read. Times are as for `increment`.
+
+        Keyword Args:
+            at: Read the window that contains this time.
+            last: Read this many windows, ending with the current one.
+            start: Read the windows from this time on, which must be the start of a window.
+            end: Stop before this time, instead of after the current window.
             fresh: Include everything that any node counted before this call, or fail.
                 "active" skips nodes that the cluster considers dead.
             after: The id of an increment that the value must include.
             deadline: Overrides the client's deadline, in seconds.
         """
-        return self._read(name, {}, fresh, after, deadline).count()
-
-    def windows(self, name: str, last: int | None = None) -> list[tuple[datetime, int]]:
-        """Return (UTC start, count) for the `last` windows of a counter such as "visits@1h".
-
-        The current window comes last. By default, all retained windows are returned.
-        """
-        if last is None:
-            spec = window_spec(name)
-            last = spec.keep + 1 if spec else 1
-        return [
-            (datetime.fromisoformat(start.replace("Z", "+00:00")), count)
-            for start, count in self._read(name, {"last": last}).json["windows"]
-        ]
-
-    def top(self, prefix: str = "", limit: int = 10) -> list[tuple[str, int]]:
-        """Return (name, count) for the largest counters with a prefix, up to 1,000."""
-        request = Request("GET", "/counts", {"prefix": prefix, "limit": limit, "order": "value"})
-        return list(self._router.call(request, self._ends_at()).json["counts"].items())
-
-    def counts(self, prefix: str = "") -> Iterator[tuple[str, int]]:
-        """Yield (name, count) for every counter with a prefix, sorted by name."""
-        query: dict[str, Any] = {"prefix": prefix, "limit": PAGE_SIZE}
-        while True:
-            page = self._router.call(Request("GET", "/counts", query), self._ends_at()).json
-            yield from page["counts"].items()
-            if page["next"] is None:
-                return
-            query["start"] = page["next"]
+        response = self._read_counter(name, **options)
+        return response.count(response.json.get("total"))
 
     def watch(self, name: str = "default") -> Iterator[Count]:
         """Yield a counter's value now and as it changes, until `close` is called.
@@ -284,7 +274,7 @@ class Counters:
         An outage does not raise `Unreachable`; the client keeps trying to reconnect.
         """
         streams = self._streams.get()
-        request = Request("GET", _counter_path("watch", name))
+        request = self._counter_request("GET", "watch", name, {})
         previous = None
         while not streams.closed.is_set():
             try:
@@ -339,7 +329,7 @@ class Counters:
         self,
         amounts: Mapping[str, int],
         *,
-        at: float | None,
+        at: Time | None,
         key: str | None,
         acks: int,
         deadline: float,
@@ -349,7 +339,7 @@ class Counters:
         Too few acks only cause a warning, since waiting for more would delay all later batches.
         """
         query = {
-            "at": _format_time(at),
+            "at": format_time(at),
             **self._wait_options(acks, durable=False, deadline=deadline),
         }
         body = json.dumps(amounts).encode()
@@ -386,15 +376,24 @@ class Counters:
         self._own_writes.add(response.json["id"])
         return response
 
+    def _read_counter(self, name: str, **options: "Unpack[ReadOptions]") -> Response:
+        return self._read(self._counter_request("GET", "count", name, {}), **options)
+
     def _read(
         self,
-        name: str,
-        query: dict[str, Any],
+        request: Request,
+        *,
+        at: Time | None = None,
+        last: int | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
         fresh: bool | Literal["active"] = False,
         after: str = "",
         deadline: float | None = None,
     ) -> Response:
-        """Read a counter once the node has applied the writes that it must include."""
+        """Send a read that waits until the node has applied the writes that it must include."""
+        query = {**request.query, "at": format_time(at), "last": last}
+        query |= {"from": format_time(start), "to": format_time(end)}
         awaited = self._own_writes.ids
         if after:
             awaited += (after,)
@@ -404,11 +403,8 @@ class Counters:
             query["after"] = ",".join(awaited)
         if fresh or awaited:
             query["timeout"] = self._server_wait_s(deadline)
-        request = Request(
-            "GET", _counter_path("count", name), query, affinity=self._affinity(name)
-        )
         try:
-            return self._router.call(request, self._ends_at(deadline))
+            return self._router.call(replace(request, query=query), self._ends_at(deadline))
         except Unreachable as error:
             if "after" in query and HTTPStatus.GATEWAY_TIMEOUT in error.statuses:
                 # A node timed out waiting for these writes. If one was lost in a crash,
@@ -416,12 +412,16 @@ class Counters:
                 self._own_writes.discard(awaited)
             raise
 
-    def _affinity(self, name: str, bounded: bool = False) -> str:
-        """Return the string that selects a counter's node, or "" if any node will do."""
-        if not bounded and not self._sticky:
-            return ""
-        # The suffix is left out because "@60m" and "@1h" are the same counter.
-        return name.partition("@")[0]
+    def _counter_request(
+        self, method: str, action: str, name: str, query: Mapping[str, Any]
+    ) -> Request:
+        """Return a request about one counter, which prefers that counter's node if need be."""
+        if not name:
+            raise ValueError("the counter name is empty")
+        is_bounded = query.get("min") is not None or query.get("max") is not None
+        # The suffix is left out because "@60m" and "@1h:24" are the same counter.
+        affinity = name.partition("@")[0] if is_bounded or self._sticky else ""
+        return Request(method, f"/{action}/{quote(name, safe='')}", query, affinity=affinity)
 
     def _ends_at(self, seconds: float | None = None) -> float:
         """Return the monotonic time by which a call that starts now must finish."""
@@ -455,17 +455,3 @@ def _default_token(url_tokens: Iterable[str]) -> str:
         return token
     path = os.environ.get("COUNTER_TOKEN_FILE")
     return read_token(path) if path else ""
-
-
-def _counter_path(action: str, name: str) -> str:
-    if not name:
-        raise ValueError("the counter name is empty")
-    return f"/{action}/{quote(name, safe='')}"
-
-
-def _format_time(at: datetime | float | None) -> str | None:
-    if isinstance(at, datetime):
-        if at.utcoffset() is None:
-            raise ValueError("`at` needs a time zone, such as datetime.now(timezone.utc)")
-        at = at.timestamp()
-    return None if at is None else str(math.floor(at))  # windows start on whole seconds

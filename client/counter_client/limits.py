@@ -162,14 +162,17 @@ class CounterStorage(
         return True
 
     def reset(self) -> int:
-        """Clear all limits with this storage's prefix, and return how many had hits."""
-        return sum(
-            self._clear(name) for name, _ in self.counters.counts(self._prefix) if "@" in name
-        )
+        """Clear all limits with this storage's prefix, and return how many there were."""
+        with self._circuit_breaker():
+            names = [name for name, _ in self.counters.counts(self._prefix) if "@" in name]
+            for name in names:
+                self.counters.delete(name)
+        return len(names)
 
     def clear(self, key: str) -> None:
         """Forget all hits of one limit."""
-        self._clear(self._counter_name(key))
+        with self._circuit_breaker():
+            self.counters.delete(self._counter_name(key))
 
     def clear_sliding_window(self, key: str, expiry: int) -> None:
         """Forget all hits of one limit."""
@@ -183,15 +186,6 @@ class CounterStorage(
             elapsed = self.counters.now() - start.timestamp()
         remaining_s = min(max(expiry - elapsed, 0), expiry)
         return SlidingWindow(previous, current, start, remaining_s)
-
-    def _clear(self, name: str) -> bool:
-        """Zero every window of a counter, and return whether any of them had hits."""
-        with self._circuit_breaker():
-            windows = [(start, count) for start, count in self.counters.windows(name) if count]
-            for start, count in windows:
-                with contextlib.suppress(OutOfBounds):  # another worker cleared it first
-                    self.counters.increment(name, -count, min=0, at=start)
-        return bool(windows)
 
     def _counter_name(self, key: str) -> str:
         """Return the windowed counter that stores a limit's hits."""

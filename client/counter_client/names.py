@@ -5,18 +5,21 @@ import hashlib
 import json
 import re
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from urllib.parse import quote
+
+from .times import DAY_S
 
 MAX_NAME_BYTES = 256
 MAX_BATCH_NAMES = 1000
 MAX_BODY_BYTES = 63 * 1024  # nodes accept 64 KiB
 DEFAULT_KEEP = 60
+MAX_CLOCK_LEAD_S = 60  # how far an exact time may be ahead of the cluster's
 
-UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
-FIRST_MONDAY = -3 * 86_400  # weeks start on Monday, but the Unix epoch was a Thursday
+UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": DAY_S, "w": 7 * DAY_S}
+FIRST_MONDAY = -3 * DAY_S  # weeks start on Monday, but the Unix epoch was a Thursday
 
 WINDOW_SUFFIX = re.compile(r"([1-9][0-9]{0,7})(mo|[smhdw])(?::([1-9][0-9]{0,3}))?")
 NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
@@ -43,11 +46,24 @@ def escape_name(text: str) -> str:
 
 @dataclass(frozen=True)
 class WindowSpec:
-    """The part of a name after "@": `keep` past windows, each `width` times `unit` long."""
+    """The part of a name after "@": windows that are `width` times `unit` long.
+
+    `keep` is the number of past windows to retain, or None if the name does not say.
+    """
 
     width: int
     unit: str
-    keep: int
+    keep: int | None
+
+    @property
+    def kind(self) -> str:
+        """The width with its unit, such as "1d"."""
+        return f"{self.width}{self.unit}"
+
+    @property
+    def is_whole_days(self) -> bool:
+        """Whether every date falls in a single window."""
+        return self.unit in ("d", "w", "mo")
 
     def start(self, timestamp: float, shift: int = 0) -> int:
         """Return the start of the window `shift` windows after the one at a Unix time."""
@@ -62,10 +78,24 @@ class WindowSpec:
         index = int((timestamp - origin) // seconds)
         return origin + (index + shift) * seconds
 
+    def oldest_start(self, now: float) -> int:
+        """Return the start of the oldest window that is still retained."""
+        return self.start(now, shift=-(self.keep or DEFAULT_KEEP))
+
+    def is_ahead(self, start: int, now: float) -> bool:
+        """Return whether a window cannot be written yet, even in the earliest time zone."""
+        return start > now + (DAY_S if self.is_whole_days else MAX_CLOCK_LEAD_S)
+
 
 def window_spec(name: str) -> WindowSpec | None:
     """Return a counter's window specification, or None if it has no valid one."""
     return _parse_suffix(name.partition("@")[2])
+
+
+def series_name(name: str) -> str:
+    """Return what all spellings of a counter share: "visits@1h" for "visits@60m:400"."""
+    spec = window_spec(name)
+    return f"{name.partition('@')[0]}@{spec.kind}" if spec else name
 
 
 @lru_cache
@@ -73,31 +103,30 @@ def _parse_suffix(suffix: str) -> WindowSpec | None:
     match = WINDOW_SUFFIX.fullmatch(suffix)
     if match is None:
         return None
-    width, unit, keep = match.groups()
-    return WindowSpec(int(width), unit, int(keep or DEFAULT_KEEP))
+    width, unit, keep = int(match[1]), match[2], int(match[3]) if match[3] else None
+    if unit in ("s", "m", "h"):
+        seconds = width * UNIT_SECONDS[unit]
+        unit = next(larger for larger in "dhms" if seconds % UNIT_SECONDS[larger] == 0)
+        width = seconds // UNIT_SECONDS[unit]
+    return WindowSpec(width, unit, keep)
 
 
-def split_batch(
-    amounts: Mapping[str, int], include: Mapping[str, int] = {}
-) -> Iterator[dict[str, int]]:
-    """Split a batch into parts that each fit in one request and begin with `include`.
-
-    The split is deterministic, so a retry produces the same parts.
-    """
-    initial_size = sum(_entry_size(name, amount) for name, amount in include.items())
-    part = dict(include)
-    size = initial_size
-    for name, amount in sorted(amounts.items()):
-        entry_size = _entry_size(name, amount)
-        if part and (len(part) == MAX_BATCH_NAMES or size + entry_size > MAX_BODY_BYTES):
-            yield part
-            part = dict(include)
-            size = initial_size
-        part[name] = amount
-        size += entry_size
-    if amounts:
-        yield part
+def split_batch(amounts: Mapping[str, int]) -> Iterator[dict[str, int]]:
+    """Split a batch into parts that each fit in one request. A retry gives the same parts."""
+    return pack_batches({name: amount} for name, amount in sorted(amounts.items()))
 
 
-def _entry_size(name: str, amount: int) -> int:
-    return len(f"{json.dumps(name)}: {amount}, ")
+def pack_batches(groups: Iterable[Mapping[str, int]]) -> Iterator[dict[str, int]]:
+    """Pack groups of {name: amount} into as few requests as possible, splitting none."""
+    batch: dict[str, int] = {}
+    size = 0
+    for group in groups:
+        group_size = len(json.dumps(group))
+        is_full = len(batch) + len(group) > MAX_BATCH_NAMES or size + group_size > MAX_BODY_BYTES
+        if batch and is_full:
+            yield batch
+            batch, size = {}, 0
+        batch.update(group)
+        size += group_size
+    if batch:
+        yield batch

@@ -1,6 +1,8 @@
 """The values that calls return and the exceptions that they raise."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, NamedTuple
 
 
@@ -20,6 +22,23 @@ class Count(int):
     durable: bool = False
     replayed: bool = False
     node: str = ""
+
+
+@dataclass(frozen=True)
+class Sum:
+    """The sum of several counters.
+
+    Attributes:
+        total: The sum over the whole period.
+        counters: The number of counters that were added up.
+        windows: (UTC start, sum) for each window in the period, oldest first.
+        incomplete: The number of counters that do not retain the whole period.
+    """
+
+    total: int
+    counters: int
+    windows: list[tuple[datetime, int]]
+    incomplete: int
 
 
 class Cluster(NamedTuple):

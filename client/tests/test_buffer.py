@@ -6,6 +6,7 @@ import sys
 import textwrap
 import threading
 import time
+from datetime import date, datetime, timedelta, timezone
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -234,6 +235,29 @@ def test_views_delayed_past_midnight_count_on_their_own_day(one_round):
         now += DAY_S
         counters.error = None
     assert [count for _, count in counters.windows("views@1d", last=3)] == [3, 4, 0]
+
+
+@pytest.mark.parametrize("hours, days", [(14, [2, 3]), (-11, [1, 2])])
+def test_days_begin_at_local_midnight(hours, days):
+    zone = timezone(timedelta(hours=hours))
+    now = datetime(2026, 12, days[1], tzinfo=zone).timestamp() - 1
+    counters = FakeCounters(lambda: now)
+    with counters.buffer(interval=60, tz=zone) as buffer:
+        buffer.add("views@1d", 1)
+        now += 2
+        buffer.add("views@1d", 2)
+        buffer.add("views@1h", 4)
+    assert [counters.count("views@1d", at=date(2026, 12, day)) for day in days] == [1, 2]
+    assert counters.count("views@1h") == 4
+
+
+@pytest.mark.parametrize("hours", [-12, 14])
+def test_node_accepts_the_local_date_of_any_time_zone(shared_node, connect, hours):
+    zone = timezone(timedelta(hours=hours))
+    counters = connect(shared_node)
+    with counters.buffer(tz=zone) as buffer:
+        buffer.add(f"zone{hours}@1d")
+    assert counters.count(f"zone{hours}@1d", at=datetime.now(zone).date()) == 1
 
 
 @pytest.mark.parametrize("days", [-400, -40, 40])

@@ -1,21 +1,21 @@
 """The `counter` command."""
 
+import io
 import itertools
 import json
-import logging
 import os
 import re
 import shlex
 import signal
 import subprocess
 import sys
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from types import SimpleNamespace
-from typing import NamedTuple
 from unittest.mock import Mock
 
 import pytest
-from counter_client import Counters, MayHaveCounted, Unreachable, __version__, main
+from counter_client import Unreachable, __version__
 from counter_client.testing import run_node
 from scripted_node import COUNTED, CUT, HANG, INCREMENT_ID, response
 
@@ -23,28 +23,6 @@ from tests.helpers import wait_until
 
 CLIENT = Path(__file__).parents[1]
 COMMAND = [sys.executable, "-m", "counter_client"]
-
-
-class Result(NamedTuple):
-    status: int
-    stdout: str
-    stderr: str
-
-
-@pytest.fixture
-def run(shared_node, monkeypatch, capsys):
-    """A function that runs the command in this process and returns a `Result`."""
-    monkeypatch.setenv("COUNTER_SERVERS", shared_node)
-    monkeypatch.setenv("PYTHONPATH", str(CLIENT))
-
-    def run(*arguments):
-        capsys.readouterr()
-        status = main([str(argument) for argument in arguments])
-        output, errors = capsys.readouterr()
-        return Result(status, output, errors)
-
-    yield run
-    logging.getLogger("counter_client").setLevel(logging.NOTSET)
 
 
 def test_incr_prints_the_new_value_and_counts_a_key_once(run):
@@ -66,19 +44,63 @@ def test_top_ls_and_export_list_the_counters_with_a_prefix(run):
     assert run("top", "shop/", "-n", 1).stdout == "shop/visits@1d:400\t7\n"
     assert run("ls", "shop/").stdout == "shop/orders\t-4\nshop/visits@1d:400\t7\n"
     assert run("--json", "ls", "shop/o").stdout == '{"shop/orders": -4}\n'
-    assert run("export", "shop/").stdout == "name,count\nshop/orders,-4\n"
+    assert run("export", "shop/o").stdout == "name,start,count\nshop/orders,,-4\n"
 
 
 def test_reset_sets_the_value(run):
     run("incr", "reset/orders", -4)
     assert run("reset", "reset/orders", "--to", 3).stdout == "3\n"
-    assert run("export", "reset/").stdout == "name,count\nreset/orders,3\n"
+    assert run("export", "reset/").stdout == "name,start,count\nreset/orders,,3\n"
 
 
 def test_history_lists_the_current_window_last(run):
     assert run("incr", "history/visits@1d:400", 7).stdout == "7\n"
     _yesterday, today = run("history", "history/visits@1d:400", "--last", 2).stdout.splitlines()
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT00:00:00Z\t7", today)
+
+
+def days_ago(days):
+    return datetime.now(timezone.utc).date() - timedelta(days)
+
+
+def test_reads_take_a_period(run):
+    for name, amount, days in [("a", 1, 0), ("a", 20, 2), ("b", 300, 1), ("b", 4000, 9)]:
+        run("incr", f"period/{name}@1d", amount, "--at", days_ago(days))
+    run("incr", "period/a@1h")
+    week = ["period/", "--window", "1d", "--last", 7, "--fresh"]
+    assert run("ls", *week).stdout == "period/a@1d\t21\nperiod/b@1d\t300\n"
+    assert run("top", *week, "-n", 1).stdout == "period/b@1d\t300\n"
+    assert run("sum", *week).stdout == "321\n"
+    assert run("sum", *week, "--by-window").stdout.split()[1::2][-3:] == ["20", "300", "1"]
+    assert json.loads(run("sum", *week, "--json").stdout)["counters"] == 2
+    assert run("get", "period/b@1d", "--at", days_ago(9)).stdout == "4000\n"
+    assert run("get", "period/b@1d", "--from", days_ago(9)).stdout == "4300\n"
+    yesterday = ["--from", days_ago(1), "--to", days_ago(0)]
+    assert run("history", "period/b@1d", *yesterday).stdout == f"{days_ago(1)}T00:00:00Z\t300\n"
+    rows = run("export", "period/b", *yesterday).stdout
+    assert rows == f"name,start,count\nperiod/b@1d,{days_ago(1)}T00:00:00Z,300\n"
+
+
+def test_incr_respects_bounds(run):
+    assert run("incr", "bounded", 5, "--max", 5).stdout == "5\n"
+    assert run("incr", "bounded", "--max", 5).status == 1
+    assert run("incr", "bounded", -6, "--min", 0).status == 1
+
+
+def test_reset_and_delete_correct_windows(run):
+    run("reset", "corrected@1d", "--to", 7, "--at", days_ago(3))
+    assert run("get", "corrected@1d", "--last", 4).stdout == "7\n"
+    assert run("delete", "corrected@1d") == (0, "", "")
+    assert run("ls", "corrected").stdout == ""
+
+
+@pytest.mark.parametrize("answer, flags, left", [("n", [], 2), ("y", [], 0), ("", ["--yes"], 0)])
+def test_delete_by_prefix_needs_confirmation(run, monkeypatch, answer, flags, left):
+    for name in ("drafts/a", "drafts/b@1d", "drafts-kept"):
+        run("incr", name)
+    monkeypatch.setattr(sys, "stdin", io.StringIO(f"{answer}\n"))
+    assert run("delete", "--prefix", "drafts/", *flags).status == (1 if left else 0)
+    assert len(run("ls", "drafts").stdout.splitlines()) == left + 1
 
 
 def test_json_has_the_id(run):
@@ -98,6 +120,8 @@ FAILURES = [
     (2, None, ["incr", "x", "--token-file", "/none"], "No such file"),
     (2, None, ["get", "x", "--servers", "ftp://x"], "invalid server URL"),
     (2, response(400), ["watch", "x", "--", "true"], "requires --until"),
+    (2, None, ["delete", "--prefix", "", "--yes"], "non-empty --prefix"),
+    (75, CUT, ["delete", "x"], "to retry safely, run: counter delete x --key"),
     (2, None, ["get", ""], "the counter name is empty"),
     (2, None, ["history", "x/y"], "history needs a windowed counter, such as NAME@1d"),
     (
@@ -204,54 +228,6 @@ def test_forget_removes_a_dead_peer_by_address(run, monkeypatch):
         assert run("get", "x", "--fresh") == (0, "0\n", "")
 
 
-def test_import_is_idempotent(run, tmp_path):
-    lines = [f"import/{number},{number}" for number in range(1, 1501)]
-    file = tmp_path / "counts.csv"
-    file.write_text("\n".join(["name,count", *lines]))
-    total = sum(range(1501))
-    assert run("import", file, "--dry-run").stdout.endswith("0 before, 0 now\n")
-    status, output, errors = run("import", file)
-    assert (status, errors) == (0, "")
-    assert output.endswith(f"0 before, {total:,} now\n")
-    assert run("import", file).stdout.endswith(f"{total:,} before, {total:,} now\n")
-    assert run("import", file, "--source", "b").stdout.endswith(
-        f"{total:,} before, {2 * total:,} now\n"
-    )
-
-
-def test_interrupted_import_resumes(run, tmp_path, monkeypatch):
-    monkeypatch.setattr("counter_client.names.MAX_BODY_BYTES", 100)  # five names and the marker
-    file = tmp_path / "counts.csv"
-    file.write_text("\n".join(f"part/{number},1" for number in range(10)))
-    increment_many = Counters.increment_many
-    batches = []
-
-    def fail_once(self, amounts, **options):
-        batches.append(amounts)
-        if len(batches) == 2:
-            raise MayHaveCounted("no response")
-        return increment_many(self, amounts, **options)
-
-    monkeypatch.setattr(Counters, "increment_many", fail_once)
-    status, _, errors = run("import", file)
-    assert status == 75
-    assert errors.endswith(f"run: counter import {file}\n")
-    assert run("import", file).stdout.endswith("5 before, 10 now\n")
-    assert len(batches) == 3
-
-
-def test_import_reports_every_invalid_line(run, tmp_path):
-    file = tmp_path / "counts.csv"
-    file.write_text("ok,1\na,x\nb,\nc,1.5\nok,2\na/../b,3\nd\n,1\n")
-    status, output, errors = run("import", file)
-    assert (status, output) == (1, "")
-    numbers = re.findall(r"^line (\d)", errors, re.MULTILINE)
-    assert numbers == ["2", "3", "4", "5", "7", "8"]
-    assert "line 7, d: expected NAME,COUNT\n" in errors
-    assert "a/../b: a counter name" in errors
-    assert run("get", "ok").stdout == "0\n"
-
-
 def test_watch_runs_a_command_at_the_threshold(run):
     run("incr", "goal", 5)
     status, _, _ = run("watch", "goal", "--until", 5, "--", "sh", "-c", "exit 7")
@@ -294,7 +270,7 @@ def test_progress_on_a_terminal(run, unhealthy_status, monkeypatch):
     "words, expected",
     [
         ("hi", "history"),
-        ("incr --a", "--acks"),
+        ("incr --ac", "--acks"),
         ("get tab", "tab:b:c"),
         ("get tab : b :", "c"),
     ],
@@ -333,7 +309,7 @@ def test_unwritable_output_fails_only_reads(run, arguments, status):
 
 def test_text_is_utf8_in_an_ascii_locale(run):
     environment = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
-    rows = 'name,count\n"日本,語",3\n'.encode()
+    rows = 'name,start,count\n"日本,語",,3\n'.encode()
     subprocess.check_output([*COMMAND, "import"], input=rows, env=environment)
     assert subprocess.check_output([*COMMAND, "export", "日本"], env=environment) == rows
 

@@ -128,7 +128,10 @@ def test_page_views_example(serve, counter_node):
     with serve(counter_node, "flask", "--app", "page_views", "run", "--port", "0") as url:
         for path in ("/", "/", "/blog/@alice/", "/missing"):
             requests.get(url + path)
-        assert requests.get(f"{url}/stats").json() == {"/": 2, "/blog/%40alice/": 1}
+        assert requests.get(f"{url}/stats").json() == {
+            "total": 3,
+            "pages": {"/": 2, "/blog/%40alice/": 1},
+        }
 
 
 def test_rate_limiting_example(serve, counter_node):
@@ -148,7 +151,7 @@ def test_metering_example(counter_node, redis_url):
     }
     command = [sys.executable, EXAMPLES / "metering.py"]
     output = subprocess.check_output(command, env=os.environ | settings, text=True)
-    assert re.findall(r"(\S+) tokens", output) == ["700", "1,200"]
+    assert re.findall(r"(\S+) tokens", output) == ["700", "50", "1,200"]
 
 
 def test_demo():

@@ -1,7 +1,6 @@
-"""The entry point and the commands that map directly to client methods."""
+"""The entry point and the commands that change or watch counters."""
 
 import io
-import json
 import re
 import subprocess
 import sys
@@ -26,9 +25,11 @@ from .options import (
     report,
     tolerate_output_errors,
 )
+from .reads import get, history, ls, sum_counts, top
 from .status import forget, status
 from .transfer import export_counts, import_counts
 
+MAX_NAMES_SHOWN = 10
 EPILOG = """\b
 Exit status:
   0    success
@@ -79,21 +80,32 @@ def counter() -> None:
     """Read and update the counters in a counter-server cluster."""
 
 
-counter.add_command(status)
-counter.add_command(forget)
-counter.add_command(import_counts)
-counter.add_command(export_counts)
+for subcommand in (
+    get,
+    ls,
+    top,
+    sum_counts,
+    history,
+    export_counts,
+    import_counts,
+    status,
+    forget,
+):
+    counter.add_command(subcommand)
 
 
 @counter.command(context_settings={"ignore_unknown_options": True})
 @click.argument("name", type=NAME)
 @click.argument("amount", default=1)
+@click.option("--at", metavar="TIME", help="When it happened, such as 2026-11-03.")
+@click.option("--min", type=int, metavar="N", help="Fail if the result would be below N.")
+@click.option("--max", type=int, metavar="N", help="Fail if the result would be above N.")
 @click.option("--key", help="Idempotency key: runs with the same key count once.")
 @click.option("--acks", default=1, metavar="N", help="Wait until N nodes have applied it.")
 @click.option("--durable", is_flag=True, help="Wait until it is on disk.")
 @click.pass_obj
 def incr(
-    invocation: Invocation, name: str, amount: int, key: str | None, acks: int, durable: bool
+    invocation: Invocation, /, name: str, amount: int, key: str | None, **options: Any
 ) -> None:
     """Add AMOUNT (default: 1) to a counter and print its value."""
     # Unknown options are let through so that AMOUNT can be negative. Without this check, a
@@ -102,7 +114,7 @@ def incr(
         raise click.NoSuchOption(name)
     key = key or invocation.generate_key()
     counters = invocation.connect(writing=True)
-    count = counters.increment(name, amount, key=key, acks=acks, durable=durable)
+    count = counters.increment(name, amount, key=key, **options)
     with tolerate_output_errors():
         invocation.print_count(name, count)
 
@@ -110,79 +122,51 @@ def incr(
 @counter.command()
 @click.argument("name", type=NAME)
 @click.option("--to", default=0, metavar="N", help="The new value.")
+@click.option("--at", metavar="TIME", help="The window to set, instead of the current one.")
 @click.option("--key", help="Idempotency key: runs with the same key reset once.")
 @click.pass_obj
-def reset(invocation: Invocation, name: str, to: int, key: str | None) -> None:
-    """Set a counter to 0 or another value."""
+def reset(invocation: Invocation, name: str, to: int, at: str | None, key: str | None) -> None:
+    """Set a counter or one window to 0 or another value."""
     key = key or invocation.generate_key()
-    count = invocation.connect(writing=True).reset(name, to, key=key)
+    count = invocation.connect(writing=True).reset(name, to, at=at, key=key)
     with tolerate_output_errors():
         invocation.print_count(name, count)
 
 
-class GetCommand(click.Command):
-    """A command that accepts both `--fresh` and `--fresh=active`.
-
-    They are two flags internally. If `--fresh` took an optional value, click would read NAME
-    in `get --fresh NAME` as that value.
-    """
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        args = ["--fresh-active" if arg == "--fresh=active" else arg for arg in args]
-        return super().parse_args(ctx, args)
-
-
-@counter.command(cls=GetCommand)
-@click.argument("names", type=NAME, nargs=-1, required=True)
-@click.option("--fresh", is_flag=True, help="Ask all nodes; --fresh=active skips dead ones.")
-@click.option("--fresh-active", is_flag=True, hidden=True)
-@click.pass_obj
-def get(invocation: Invocation, names: tuple[str, ...], fresh: bool, fresh_active: bool) -> None:
-    """Print the values of one or more counters."""
-    counters = invocation.connect()
-    counts = {
-        name: counters.count(name, fresh="active" if fresh_active else fresh) for name in names
-    }
-    if len(counts) == 1 and not invocation.json:
-        click.echo(counts[names[0]])
-    else:
-        invocation.print_counts(counts.items())
-
-
 @counter.command()
-@click.argument("prefix", type=NAME, default="")
-@click.option("-n", "limit", default=10, show_default=True, help="How many to list.")
+@click.argument("name", type=NAME, required=False)
+@click.option("--key", help="Idempotency key: runs with the same key delete NAME once.")
+@click.option("--prefix", type=NAME, metavar="PREFIX", help="Delete all counters with a prefix.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.pass_obj
-def top(invocation: Invocation, prefix: str, limit: int) -> None:
-    """List the largest counters."""
-    invocation.print_counts(invocation.connect().top(prefix, limit))
+def delete(
+    invocation: Invocation, name: str | None, key: str | None, prefix: str | None, yes: bool
+) -> int:
+    """Erase counters with all their windows."""
+    if name and not prefix:
+        key = key or invocation.generate_key()
+        invocation.connect(writing=True).delete(name, key=key)
+        return ExitStatus.OK
+    if name or key or not prefix:  # an empty prefix is more likely an unset variable than a wish
+        raise click.UsageError("delete takes either NAME [--key KEY] or a non-empty --prefix")
+    names = [name for name, _ in invocation.connect().counts(prefix)]
+    if names and not yes and not confirm_deletion(names):
+        return ExitStatus.REFUSED
+    counters = invocation.connect(writing=True)
+    for name in names:
+        counters.delete(name)
+    with tolerate_output_errors():
+        click.echo(f"counters deleted: {len(names):,}")
+    return ExitStatus.OK
 
 
-@counter.command()
-@click.argument("prefix", type=NAME, default="")
-@click.pass_obj
-def ls(invocation: Invocation, prefix: str) -> None:
-    """List counters by name."""
-    invocation.print_counts(invocation.connect().counts(prefix))
-
-
-@counter.command()
-@click.argument("name", type=NAME)
-@click.option("--last", type=int, metavar="N", help="List only the last N windows.")
-@click.option("--csv", is_flag=True, help="Print CSV.")
-@click.pass_obj
-def history(invocation: Invocation, name: str, last: int | None, csv: bool) -> None:
-    """List the windows of a counter such as visits@1d."""
-    if "@" not in name:
-        raise click.UsageError("history needs a windowed counter, such as NAME@1d")
-    windows = invocation.connect().windows(name, last)
-    rows = [(f"{start:%Y-%m-%dT%H:%M:%SZ}", count) for start, count in windows]
-    if invocation.json:
-        click.echo(json.dumps(rows))
-    elif csv:
-        click.echo("\n".join(["start,count", *(f"{start},{count}" for start, count in rows)]))
-    else:
-        invocation.print_counts(rows)
+def confirm_deletion(names: list[str]) -> bool:
+    """Show the first few names, and ask whether to delete them all."""
+    lines = names[:MAX_NAMES_SHOWN]
+    if len(names) > len(lines):
+        lines.append(f"... and {len(names) - len(lines):,} more")
+    click.echo("\n".join(lines), err=True)
+    return click.confirm("Delete these counters with all their windows?", err=True)
 
 
 @counter.command()

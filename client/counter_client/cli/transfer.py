@@ -1,111 +1,173 @@
-"""`counter import` and `counter export`: counts as CSV, for moving between systems."""
+"""`counter export` and `counter import`: counts as CSV, for moving between systems."""
 
+import collections
 import csv
-import hashlib
-import json
 import sys
-from collections.abc import Container, Iterable, Iterator
-from typing import TextIO
+from collections.abc import Collection, Iterable, Iterator
+from functools import lru_cache
+from typing import Any, TextIO
 
 import click
 
 from ..client import Counters
-from ..names import escape_name, split_batch
+from ..names import DEFAULT_KEEP, WindowSpec, escape_name, series_name, window_spec
 from ..results import Refused
-from .options import NAME, ExitStatus, Invocation, tolerate_output_errors
+from ..times import format_timestamp, parse_span
+from .ledger import Counts, Ledger, Slot
+from .options import ExitStatus, Invocation, report, tolerate_output_errors
+from .reads import ReadCommand, prefix_argument, window_option
 
-HEADER = ["name", "count"]
+HEADER = ["name", "start", "count"]
+SHORT_HEADER = ["name", "count"]
 MAX_AMOUNT = 2**53 - 1
 
 
-@click.command("export")
-@click.argument("prefix", type=NAME, default="")
+@click.command("export", cls=ReadCommand)
+@prefix_argument
+@window_option
 @click.pass_obj
-def export_counts(invocation: Invocation, prefix: str) -> None:
-    """Print counters as CSV, omitting windowed ones."""
-    counts = invocation.connect().counts(prefix)
+def export_counts(invocation: Invocation, /, prefix: str, **options: Any) -> None:
+    """Print counters as CSV, with a row for each window."""
+    rows = invocation.connect().rows(prefix, **options)
     writer = csv.writer(sys.stdout, lineterminator="\n")
     writer.writerow(HEADER)
-    writer.writerows((name, count) for name, count in counts if "@" not in name)
+    for name, start, count in rows:
+        writer.writerow([name, format_timestamp(start) if start else "", count])
     sys.stdout.flush()
 
 
 @click.command("import")
 @click.argument("file", type=click.File(encoding="utf-8-sig"), default="-")
-@click.option("--dry-run", is_flag=True, help="Only validate the file.")
-@click.option("--source", default="", help="Distinguishes files with identical contents.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be added.")
+@click.option("--source", default="", help="Files from different sources add up.")
 @click.pass_obj
 def import_counts(invocation: Invocation, file: TextIO, dry_run: bool, source: str) -> int:
-    """Add the counts in a CSV file of NAME,COUNT rows.
+    """Add the counts in a CSV file of NAME,START,COUNT or NAME,COUNT rows.
 
-    A file counts once however often it is imported, so an interrupted import can be rerun.
+    Only what has changed since earlier imports from the same source is added, so a file can be
+    imported again after an interruption, or whenever it has grown.
     """
-    amounts, problems = parse_rows(file)
     counters = invocation.connect(writing=not dry_run)
-    problems += check_names(counters, amounts)
+    now = counters.now()
+    rows, problems = parse_rows(file, now)
+    names = {slot.name for slot in rows}
+    problems += check_names(counters, names)
     if problems:
         click.echo("\n".join(problems), err=True)
         return ExitStatus.REFUSED
 
-    # Each batch atomically increments a marker counter, which therefore records the progress
-    # even after the idempotency keys have expired.
-    content = json.dumps([source, sorted(amounts.items())])
-    marker = f"imported:{hashlib.sha256(content.encode()).hexdigest()[:16]}"
-    batches = list(split_batch(amounts, include={marker: 1}))
-    batches_done = counters.count(marker, fresh=True)
-    before = sum_counts(counters, amounts)
+    counts = select_retained(rows, add_retentions(counters, names), now)
+    ledger = Ledger(counters, source)
+    imported = ledger.read(counts)
     if not dry_run:
+        changes = sum(count != imported[slot] for slot, count in counts.items())
         hidden = invocation.quiet or not sys.stderr.isatty()
-        remaining = range(batches_done, len(batches))
-        with click.progressbar(remaining, file=sys.stderr, hidden=hidden) as indexes:
-            for index in indexes:
-                counters.increment_many(batches[index], key=f"{marker}.{index}")
-    after = sum_counts(counters, amounts)
+        with click.progressbar(length=changes, file=sys.stderr, hidden=hidden) as progress:
+            ledger.add(counts, imported, progress.update)
     with tolerate_output_errors():
-        click.echo(f"{len(amounts):,} counters in the file, total {sum(amounts.values()):,}")
-        click.echo(f"{batches_done} of {len(batches)} batches were already imported")
-        click.echo(f"cluster total: {before:,} before, {after:,} now")
+        print_summary(counts, imported, verb="would add" if dry_run else "added")
     return ExitStatus.OK
 
 
-def parse_rows(lines: Iterable[str]) -> tuple[dict[str, int], list[str]]:
-    """Return the non-zero counts by name, and a message for each invalid line."""
-    amounts: dict[str, int] = {}
+def parse_rows(lines: Iterable[str], now: float) -> tuple[Counts, list[str]]:
+    """Return the sum of the rows for each slot, and a message for each invalid line."""
+    counts: collections.Counter[Slot] = collections.Counter()
     problems = []
     for number, line in enumerate(lines, start=1):
         try:
             [row] = csv.reader([line])
-            if not line.strip() or (number == 1 and row == HEADER):
-                continue
-            name, count = parse_row(row)
-            if name in amounts:
-                raise ValueError("duplicate name")
-            amounts[name] = count
+            if line.strip() and row not in (HEADER, SHORT_HEADER):
+                slot, count = parse_row(row, now)
+                counts[slot] += count
         except (ValueError, csv.Error) as error:
             problems.append(f"line {number}, {line.strip()[:60]}: {error}")
-    return {name: count for name, count in amounts.items() if count}, problems
+    return counts, problems
 
 
-def parse_row(row: list[str]) -> tuple[str, int]:
-    """Return a row's name and count. Raises ValueError if the row is malformed."""
-    if len(row) != 2 or not row[0]:
-        raise ValueError("expected NAME,COUNT")
-    name, count = row
-    if not count.strip().removeprefix("-").isdecimal() or abs(int(count)) > MAX_AMOUNT:
+def parse_row(row: list[str], now: float) -> tuple[Slot, int]:
+    """Return a row's slot and count. Raises ValueError if the row is malformed."""
+    if len(row) == len(SHORT_HEADER):
+        row = [row[0], "", row[1]]
+    if len(row) != len(HEADER) or not row[0]:
+        raise ValueError("expected NAME,START,COUNT or NAME,COUNT")
+    name, start, count = row[0], row[1].strip(), row[2].strip()
+    if not count.removeprefix("-").isdecimal() or abs(int(count)) > MAX_AMOUNT:
         raise ValueError("COUNT must be an integer between -(2**53-1) and 2**53-1")
-    return name, int(count)
+    spec = window_spec(name)
+    if spec and not start:
+        raise ValueError("a windowed counter needs NAME,START,COUNT")
+    if start and not spec:
+        raise ValueError("START requires a windowed counter, such as NAME@1d")
+    return Slot(name, parse_start(start, spec, now) if spec else None), int(count)
 
 
-def check_names(counters: Counters, names: Iterable[str]) -> Iterator[str]:
+@lru_cache(maxsize=4096)
+def parse_start(text: str, spec: WindowSpec, now: float) -> int:
+    """Return the start of the window that a row's time falls in. Raises ValueError."""
+    span = parse_span(text)
+    start = spec.start(span[0])
+    if spec.start(span[-1]) != start:
+        raise ValueError(f"START spans several windows of {spec.kind}")
+    if spec.is_ahead(start, now):
+        raise ValueError("START is in the future")
+    return start
+
+
+def check_names(counters: Counters, names: Collection[str]) -> Iterator[str]:
     """Ask the cluster about unusual names, and yield a message for each that it rejects."""
-    for name in names:
-        if escape_name(name) != name:
+    one_per_suffix = {name.partition("@")[1:]: name for name in names}.values()
+    for name in sorted(names):
+        base = name.partition("@")[0]
+        if name in one_per_suffix or not base or escape_name(base) != base:
             try:
                 counters.count(name)
             except Refused as error:
                 yield f"{name}: {error.detail}"
 
 
-def sum_counts(counters: Counters, names: Container[str]) -> int:
-    """Return the current total of the named counters."""
-    return sum(count for name, count in counters.counts() if name in names)
+def add_retentions(counters: Counters, names: Collection[str]) -> dict[str, str]:
+    """Map each name to one with the KEEP that a write would use: the longest known."""
+    keeps: dict[str, list[int]] = collections.defaultdict(list)
+    for name in names:
+        if (spec := window_spec(name)) and spec.keep:
+            keeps[series_name(name)].append(spec.keep)
+    for name, _ in counters.counts(fresh=True):
+        if spec := window_spec(name):
+            keeps[series_name(name)].append(spec.keep or DEFAULT_KEEP)
+
+    def full_name(name: str) -> str:
+        series = series_name(name)
+        return f"{series}:{max(keeps[series], default=DEFAULT_KEEP)}" if "@" in name else name
+
+    return {name: full_name(name) for name in names}
+
+
+def select_retained(rows: Counts, full_names: dict[str, str], now: float) -> Counts:
+    """Return the counts by full name, warning about those whose windows have expired.
+
+    They are not an error, because the oldest rows of a growing file expire sooner or later.
+    """
+    counts: collections.Counter[Slot] = collections.Counter()
+    expired = []
+    for (name, start), count in rows.items():
+        spec = window_spec(full_names[name])
+        if spec and start is not None and start < spec.oldest_start(now):
+            expired.append(full_names[name])
+        else:
+            counts[Slot(full_names[name], start)] += count
+    if expired:
+        report(
+            f"skipping {len(expired):,} of {len(rows):,} rows as too old, e.g. for {expired[0]}"
+        )
+    return counts
+
+
+def print_summary(counts: Counts, imported: Counts, verb: str) -> None:
+    """Say how the file compares with earlier imports."""
+    known = [slot for slot, count in imported.items() if count]
+    changed = sum(counts[slot] != imported[slot] for slot in known)
+    new, unchanged = len(counts) - len(known), len(known) - changed
+    click.echo(f"rows: {new:,} new, {changed:,} changed, {unchanged:,} unchanged")
+    click.echo(f"{verb} {sum(counts.values()) - sum(imported.values()):,} in total")
+    if known:
+        click.echo("to count rows again that were imported before, use another --source")

@@ -19,6 +19,7 @@ from urllib3 import HTTPConnectionPool, HTTPSConnectionPool
 from urllib3.connection import HTTPConnection, HTTPSConnection
 
 EVENT_STREAM = "text/event-stream"
+CSV = "text/csv"
 STREAM_TIMEOUT_S = 20.0  # an idle stream carries a comment every 15 s
 MIN_TIMEOUT_S = 0.001  # a timeout of 0 would make the socket non-blocking
 
@@ -71,7 +72,7 @@ class DeadlineReader(io.RawIOBase):
     """Reads from a socket, treating its initial timeout as the total for all reads."""
 
     def __init__(self, raw: io.RawIOBase, sock: socket.socket) -> None:
-        self.is_stream = False  # streams never end, so they time out only when idle
+        self.is_stream = False  # a stream can have any length, so it times out only when idle
         self._raw = raw
         self._socket = sock
         self._ends_at = time.monotonic() + (sock.gettimeout() or 0)
@@ -99,7 +100,7 @@ class DeadlineResponse(http.client.HTTPResponse):
 
     def begin(self) -> None:
         super().begin()
-        self._reader.is_stream = self.headers.get_content_type() == EVENT_STREAM
+        self._reader.is_stream = self.headers.get_content_type() in (EVENT_STREAM, CSV)
 
 
 class Connection(HTTPConnection):

@@ -14,10 +14,10 @@ from typing import Any
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
 import urllib3
-from urllib3.exceptions import ClosedPoolError, HTTPError, ReadTimeoutError
+from urllib3.exceptions import ClosedPoolError, HTTPError, ProtocolError, ReadTimeoutError
 
 from ..results import Count
-from .connection import EVENT_STREAM, ConnectError, Pool, TlsPool
+from .connection import CSV, EVENT_STREAM, ConnectError, Pool, TlsPool
 from .process import ProcessLocal
 from .sessions import SessionPool
 
@@ -89,6 +89,8 @@ class Request:
         key: The idempotency key, or "" for none.
         affinity: Requests with the same non-empty affinity prefer the same node.
         best_effort: Accept a response with too few acks once every node has been tried.
+        is_report: The request covers many counters. It may take longer than others, and a node
+            that is still joining does not serve it.
     """
 
     method: str
@@ -98,6 +100,7 @@ class Request:
     key: str = ""
     affinity: str = ""
     best_effort: bool = False
+    is_report: bool = False
 
     def __post_init__(self) -> None:
         if not HEADER_VALUE.fullmatch(self.key):
@@ -123,8 +126,8 @@ class Outcome(enum.Enum):
 
 def classify(status: int, content_type: str, problem: str | None) -> Outcome:
     """Interpret a response, which may be a proxy's error page rather than a node's."""
-    # A node sends JSON or Prometheus metrics, whereas a proxy's pages are HTML or plain text.
-    from_node = content_type.startswith(("application/", "text/plain; version="))
+    # A node sends JSON, CSV or Prometheus metrics, whereas a proxy's pages are HTML or plain text.
+    from_node = content_type.startswith(("application/", CSV, "text/plain; version="))
     if status == 200 and from_node:
         return Outcome.OK
     if status == 202 and from_node:
@@ -231,7 +234,7 @@ class Node:
                 redirect=False,
                 preload_content=False,
             )
-            return self._parse(raw)
+            return self._parse(request, raw)
         except ClosedPoolError:  # another thread has just called close()
             return self.probe(request, timeout)
         except ConnectError as error:
@@ -253,14 +256,21 @@ class Node:
             return TlsPool(port=self._location.port or 443, ssl_context=context, **settings)
         return Pool(port=self._location.port or 80, **settings)
 
-    def _parse(self, raw: urllib3.BaseHTTPResponse) -> Response:
+    def _parse(self, request: Request, raw: urllib3.BaseHTTPResponse) -> Response:
         content_type = raw.headers.get("Content-Type", "")
         if content_type.startswith(EVENT_STREAM):
             return Response(self, Outcome.OK, stream=raw)
-        body = raw.read()
+        try:
+            body = raw.read()
+        except ProtocolError:  # the body ended before its length or its last chunk
+            return Response(self, Outcome.UNKNOWN, "the response was cut short")
         fields = json.loads(body) if content_type.startswith("application/") else {}
         if not isinstance(fields, dict):
             raise ValueError(f"expected a JSON object, got {body[:40]!r}")
+        if "Counter-Incomplete" in raw.headers:  # CSV has no place for this field
+            fields["incomplete"] = int(raw.headers["Counter-Incomplete"])
+        if request.is_report and fields.get("joining"):
+            return Response(self, Outcome.UNAVAILABLE, "still joining, so counts may be missing")
         retry_after = raw.headers.get("Retry-After", "")  # a proxy may send a date instead
         return Response(
             node=self,

@@ -26,6 +26,7 @@ MAX_BACKOFF_S = 1.0
 DISCOVERY_INTERVAL_S = 60.0
 CLOCK_SYNC_INTERVAL_S = 60.0
 MAX_DISCOVERY_FRACTION = 1 / 3  # discovery may use this much of a call's remaining time
+REPORT_FRACTION = 3 / 4  # and one attempt at a report this much, which leaves room to fail over
 
 GET_PEERS = Request("GET", "/peers")
 KEY_PROBLEMS = {"/problems/key-too-old", "/problems/key-reused", "/problems/session-stale"}
@@ -132,7 +133,7 @@ class Router:
                 now = time.monotonic()
                 if now < retry_at.get(node, 0) or now >= ends_at:
                     continue
-                response = node.send(request, self._attempt_timeout(ends_at))
+                response = node.send(request, self._attempt_timeout(request, ends_at))
                 if response.outcome is Outcome.OK:
                     return response
                 failures.append(response)
@@ -205,8 +206,11 @@ class Router:
         with closing(Node(url, self._options)) as node:
             return node.probe(request, self._timeout)
 
-    def _attempt_timeout(self, ends_at: float) -> float:
-        return min(self._timeout, ends_at - time.monotonic())
+    def _attempt_timeout(self, request: Request, ends_at: float) -> float:
+        remaining = ends_at - time.monotonic()
+        if request.is_report and remaining * REPORT_FRACTION > self._timeout:
+            return remaining * REPORT_FRACTION
+        return min(self._timeout, remaining)
 
     def _discover_if_due(self, ends_at: float) -> None:
         now = time.monotonic()
@@ -221,7 +225,7 @@ class Router:
             # disagree with other clients about which node a counter belongs to.
             self._next_discovery_at = now + DISCOVERY_INTERVAL_S
         ends_at = now + min(self._timeout / 2, (ends_at - now) * MAX_DISCOVERY_FRACTION)
-        response = source.send(GET_PEERS, self._attempt_timeout(ends_at))
+        response = source.send(GET_PEERS, self._attempt_timeout(GET_PEERS, ends_at))
         if response.outcome is Outcome.OK:
             known = self.nodes()
             members = self._list_members(response)
@@ -288,7 +292,7 @@ def to_error(request: Request, failures: Sequence[Response]) -> CounterError:
         count = response.count()
         error = NotSafeYet(f"counted, but not yet safe: acks={count.acks} durable={count.durable}")
         error.count = count
-    elif Outcome.UNKNOWN in by_outcome and request.method == "POST":
+    elif Outcome.UNKNOWN in by_outcome and request.method != "GET":
         error = MayHaveCounted(f"possibly counted, but not acknowledged: {summary}")
     elif response := by_outcome.get(Outcome.REJECTED) or by_problem.get("/problems/keys-full"):
         error = _to_refused(response)

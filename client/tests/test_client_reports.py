@@ -1,0 +1,141 @@
+"""Periods, reports and corrections, against a real node and the fake."""
+
+import os
+import random
+import subprocess
+import sys
+from collections import Counter
+from datetime import datetime, time, timedelta, timezone
+from pathlib import Path
+
+import pytest
+from counter_client import Refused, Sum, Unreachable
+from counter_client.testing import FakeCounters
+from scripted_node import response
+
+CLIENT = Path(__file__).parents[1]
+TODAY = datetime.now(timezone.utc).date()
+
+
+def day(days_ago):
+    return TODAY - timedelta(days_ago)
+
+
+def midnight(days_ago):
+    return datetime.combine(day(days_ago), time(), timezone.utc)
+
+
+@pytest.fixture(params=["real", "fake"])
+def counters(request, shared_node, connect):
+    """A client with a few days of views under "site/"."""
+    counters = connect(shared_node) if request.param == "real" else FakeCounters()
+    for name, _ in list(counters.counts("site/")):
+        counters.delete(name)
+    counters.increment("site/a@1d:400", 1000, at=day(100))
+    counters.increment_many({"site/a@1d": 1, "site/b@1d:7": 20}, at=day(1))
+    counters.increment("site/a@24h:3", 4)
+    counters.increment("site/plain", 9)
+    return counters
+
+
+def test_one_counter_over_a_period(counters):
+    assert counters.count("site/a@1d") == 4
+    assert counters.count("site/a@1d", at=day(100)) == 1000
+    assert counters.count("site/a@1d", start=day(100), end=TODAY) == 1001
+    assert counters.windows("site/a@1d", last=2) == [(midnight(1), 1), (midnight(0), 4)]
+    assert counters.windows("site/a@1d", at=str(day(1))) == [(midnight(1), 1)]
+    assert len(counters.windows("site/a@1d")) == 401
+
+
+def test_many_counters_over_a_period(counters):
+    assert counters.top("site/", last=7) == [("site/b@1d:7", 20), ("site/a@1d:400", 5)]
+    assert list(counters.counts("site/", at=TODAY)) == [("site/a@1d:400", 4)]
+    assert counters.sum("site/", last=2) == Sum(25, 2, [(midnight(1), 21), (midnight(0), 4)], 0)
+    assert counters.sum("site/", window="none") == Sum(9, 1, [], 0)
+
+
+def test_rows_list_every_written_window(counters):
+    assert list(counters.rows("site/")) == [
+        ("site/a@1d:400", midnight(100), 1000),
+        ("site/a@1d:400", midnight(1), 1),
+        ("site/a@1d:400", midnight(0), 4),
+        ("site/b@1d:7", midnight(1), 20),
+        ("site/plain", None, 9),
+    ]
+    assert list(counters.rows("site/", at=TODAY)) == [("site/a@1d:400", midnight(0), 4)]
+
+
+@pytest.mark.parametrize("report", ["top", "counts", "sum", "rows"])
+def test_short_retention_is_reported(counters, caplog, report):
+    result = getattr(counters, report)("site/", last=30)
+    assert result.incomplete == 1 if report == "sum" else list(result)
+    assert "do not retain the whole period: counters=1" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "period",
+    [
+        {},  # plain and daily counters do not add up
+        {"last": 402},
+        {"at": f"{TODAY:%Y-%m}"},
+        {"start": midnight(1) + timedelta(hours=1)},
+        {"end": TODAY},
+        {"at": TODAY, "last": 1},
+        {"start": "yesterday"},
+    ],
+)
+def test_inexact_report_is_refused(counters, period):
+    with pytest.raises(Refused):
+        counters.sum("site/", **period)
+
+
+@pytest.mark.parametrize("days_ago, problem", [(-2, "time-in-future"), (401, "window-expired")])
+def test_write_outside_the_retention_is_refused(counters, days_ago, problem):
+    with pytest.raises(Refused) as caught:
+        counters.increment("site/a@1d", at=day(days_ago))
+    assert caught.value.type == f"/problems/{problem}"
+
+
+def test_corrections(counters):
+    assert counters.reset("site/a@1d", 7, at=day(100)) == 7
+    counters.reset("site/a@1d", at=day(1))
+    counters.delete("site/b@1d")
+    assert [count for *_, count in counters.rows("site/", window="1d")] == [7, 4]
+
+
+CSV_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/csv\r\nTransfer-Encoding: chunked\r\n"
+CSV_CUT_SHORT = CSV_HEAD + b"Connection: close\r\n\r\n16\r\nname,start,count\na,,1\n\r\n"
+CSV_COMPLETE = CSV_CUT_SHORT + b"5\r\nb,,2\n\r\n0\r\n\r\n"
+
+
+def test_csv_that_is_cut_short_is_an_error(scripted_node, connect, one_round):
+    with pytest.raises(Unreachable, match="cut short"):
+        connect(scripted_node(CSV_CUT_SHORT)).rows()
+
+
+def test_csv_that_is_cut_short_is_fetched_from_another_node(scripted_node, connect):
+    counters = connect(scripted_node(CSV_CUT_SHORT), scripted_node(CSV_COMPLETE))
+    assert list(counters.rows()) == [("a", None, 1), ("b", None, 2)]
+
+
+def test_report_avoids_a_joining_node(scripted_node, connect):
+    joining = scripted_node(response(200, {"counts": {}, "next": None, "joining": True}))
+    ready = scripted_node(response(200, {"counts": {"a": 1}, "next": None}))
+    assert connect(joining, ready).top() == [("a", 1)]
+
+
+def test_access_log_example(counter_node):
+    paths = ["/", "/blog/@ann", "/blog/a%20b", *(f"/{number}" for number in range(10))]
+    rng = random.Random(0)
+    views = [(day(rng.randrange(3)), path) for n, path in enumerate(paths) for _ in range(20 - n)]
+    log = [f'::1 - - [{d:%d/%b/%Y}:10:05:03 +0000] "GET {p}?q HTTP/1.1" 200 1' for d, p in views]
+    output = subprocess.check_output(
+        [sys.executable, CLIENT.parent / "examples/access_log.py", "/blog/"],
+        input="\n".join([*log, "not a request"]),
+        env=os.environ | {"COUNTER_SERVERS": counter_node, "PYTHONPATH": str(CLIENT)},
+        text=True,
+    )
+    daily = sorted(Counter(str(date) for date, _ in views).items())
+    top_ten = Counter(path for _, path in views).most_common(10)
+    rows = [line.split() for line in output.splitlines() if line.startswith(" ")]
+    assert [(label, int(count)) for count, label in rows] == [*daily, *top_ten, ("/blog/", 37)]

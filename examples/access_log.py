@@ -1,0 +1,43 @@
+"""Load a web server's access log into daily counters, and report on it.
+
+    pip install requests ./client
+    python counter_server.py &
+    python examples/access_log.py /blog/ < access.log
+
+The log must be in Common or Combined Log Format, and less than 400 days old. Each run counts it
+again. Set COUNTER_SERVERS to use nodes other than localhost:8080.
+"""
+
+import collections
+import re
+import sys
+from datetime import datetime, timedelta
+from urllib.parse import unquote
+
+from counter_client import Counters, escape_name
+
+DAILY = "@1d:400"  # one window per day, retained for 400 days
+REQUEST = re.compile(r'\[(?P<day>[^:\]]+):[^\]]+\] "\S+ (?P<path>/[^?\s]*)')
+
+views_by_day = collections.defaultdict(collections.Counter)
+for line in sys.stdin:
+    if request := REQUEST.search(line):
+        day = datetime.strptime(request["day"], "%d/%b/%Y").date()  # in the server's time zone
+        views_by_day[day][escape_name(f"views{request['path']}") + DAILY] += 1
+if not views_by_day:
+    sys.exit("found no requests in the log")
+
+with Counters() as counters:
+    for day, views in views_by_day.items():
+        counters.increment_many(views, at=day)
+
+    period = {"start": min(views_by_day), "end": max(views_by_day) + timedelta(days=1)}
+    print("Requests per day")
+    for start, count in counters.sum("views/", **period).windows:
+        print(f"{count:8} {start:%Y-%m-%d}")
+    print("Top ten")
+    for name, count in counters.top("views/", limit=10, **period):
+        print(f"{count:8} {unquote(name).removeprefix('views').removesuffix(DAILY)}")
+    section = sys.argv[1] if len(sys.argv) > 1 else "/"
+    print("Section")
+    print(f"{counters.sum(escape_name(f'views{section}'), **period).total:8} {section}")
