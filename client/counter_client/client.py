@@ -135,6 +135,7 @@ class Counters(Reports):
         max: int | None = None,
         at: Time | None = None,
         key: str | None = None,
+        key_ttl: float | None = None,
         acks: int = 1,
         durable: bool = False,
         deadline: float | None = None,
@@ -151,6 +152,8 @@ class Counters(Reports):
                 a date in any time zone, or a string such as "2026-11".
             key: Calls with the same key count once. By default, a key is generated. "" turns
                 deduplication off, so a retry after a lost response may count twice.
+            key_ttl: How long your `key` lasts, from 60 seconds to 40 days. By default, and for a
+                generated key, that is the node's --idempotency-window, normally an hour.
             acks: Wait until this many nodes have applied the increment.
             durable: Wait until the increment is on disk.
             deadline: Overrides the client's deadline, in seconds.
@@ -171,7 +174,7 @@ class Counters(Reports):
             return self._router.call(request, ends_at).count()
         if key == NO_KEY:
             return self._track_write(self._router.call, request, ends_at).count()
-        return self._write(request, key, ends_at).count()
+        return self._write(request, key, key_ttl, ends_at).count()
 
     def increment_many(
         self,
@@ -179,6 +182,7 @@ class Counters(Reports):
         *,
         at: Time | None = None,
         key: str | None = None,
+        key_ttl: float | None = None,
         acks: int = 1,
         durable: bool = False,
         deadline: float | None = None,
@@ -202,31 +206,38 @@ class Counters(Reports):
             for part in split_batch(amounts)
         ]
         if len(parts) == 1:
-            return self._write(parts[0], key, ends_at).counts()
+            return self._write(parts[0], key, key_ttl, ends_at).counts()
         # A retry resends every part, so the cluster must remember the key of each part. Session
         # keys cannot be used, because a node remembers only the latest key of a session.
-        batch_key = key or new_key(self._router.clock.now())
-        return self._write_parts(parts, batch_key, ends_at)
+        if not key:
+            key, key_ttl = new_key(self._router.clock.now()), None
+        return self._write_parts(parts, key, key_ttl, ends_at)
 
     def reset(
-        self, name: str, to: int = 0, *, at: Time | None = None, key: str | None = None
+        self,
+        name: str,
+        to: int = 0,
+        *,
+        at: Time | None = None,
+        key: str | None = None,
+        key_ttl: float | None = None,
     ) -> Count:
         """Set a counter, or its window at `at` (by default, now), to `to` and return its value.
 
-        Concurrent increments that have not reached the node yet are added on top. Calls with
-        the same `key` take effect once. If `key` is omitted or empty, one is generated.
+        Concurrent increments that have not reached the node yet are added on top. `key` and
+        `key_ttl` work as in `increment_many`.
 
         Raises:
             NotCounted: The reset was rejected, or no node accepted it. Nothing was changed.
             MayHaveCounted: The response was lost. Retry with `key=error.key`.
         """
         request = self._counter_request("POST", "reset", name, {"to": to, "at": format_time(at)})
-        return self._write(request, key, self._ends_at()).count()
+        return self._write(request, key, key_ttl, self._ends_at()).count()
 
-    def delete(self, name: str, *, key: str | None = None) -> Count:
+    def delete(self, name: str, *, key: str | None = None, key_ttl: float | None = None) -> Count:
         """Erase a counter with all its windows. Otherwise, this works like `reset`."""
         request = self._counter_request("DELETE", "count", name, {})
-        return self._write(request, key, self._ends_at()).count()
+        return self._write(request, key, key_ttl, self._ends_at()).count()
 
     def buffer(
         self,
@@ -319,10 +330,13 @@ class Counters(Reports):
         """
         return self._router.probe(url, Request("GET", path))
 
-    def _write(self, request: Request, key: str | None, ends_at: float) -> Response:
+    def _write(
+        self, request: Request, key: str | None, key_ttl: float | None, ends_at: float
+    ) -> Response:
         """Apply a write exactly once, under the caller's key or else a generated one."""
         if key:
-            return self._track_write(self._router.call, replace(request, key=key), ends_at)
+            request = replace(request, key=key, key_ttl=key_ttl)
+            return self._track_write(self._router.call, request, ends_at)
         return self._track_write(self._router.call_with_new_key, request, ends_at)
 
     def _write_buffered(
@@ -344,17 +358,19 @@ class Counters(Reports):
         }
         body = json.dumps(amounts).encode()
         request = Request("POST", "/increments", query, body, best_effort=True)
-        response = self._write(request, key, self._ends_at(deadline))
+        response = self._write(request, key, key_ttl=None, ends_at=self._ends_at(deadline))
         if response.outcome is Outcome.NOT_SAFE:
             log.warning("batch is under-replicated: acks=%d", response.count().acks)
 
-    def _write_parts(self, parts: list[Request], key: str, ends_at: float) -> dict[str, Count]:
+    def _write_parts(
+        self, parts: list[Request], key: str, key_ttl: float | None, ends_at: float
+    ) -> dict[str, Count]:
         """Apply the parts of a batch in order, under the keys KEY, KEY.1, KEY.2 and so on."""
         counts: dict[str, Count] = {}
         for index, request in enumerate(parts):
             part_key = key if index == 0 else f"{key}.{index}"
             try:
-                counts |= self._write(request, part_key, ends_at).counts()
+                counts |= self._write(request, part_key, key_ttl, ends_at).counts()
             except CounterError as error:
                 if index == 0 and isinstance(error, NotCounted):
                     raise

@@ -6,6 +6,7 @@ import io
 import itertools
 import json
 import math
+import re
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -26,6 +27,10 @@ from .transport.sessions import new_key
 FAKE_URL = "http://fake"
 FAKE_REPLICA = "00000000-0000-8000"
 WATCH_INTERVAL_S = 0.01
+DEFAULT_KEY_TTL_S = 3600
+MIN_KEY_TTL_S = 60
+MAX_KEY_TTL_S = 40 * 86_400
+TIMED_KEY = re.compile(r"timed:[0-9a-f]{32}/([0-9]+)")
 PERIODS = {"at", "last", "from"}
 MAX_WINDOWS = 2000  # more than any counter retains; a period may end in the year 9999
 
@@ -146,6 +151,15 @@ class _Counter:
             raise _Rejected(detail, HTTPStatus.CONFLICT, "out-of-bounds", retry_after, count=count)
 
 
+@dataclass
+class _Record:
+    """A write that was counted under an idempotency key."""
+
+    content: object
+    id: str
+    expires_at: float
+
+
 class _FakeRouter(Router):
     """Serves requests from memory instead of sending them."""
 
@@ -156,10 +170,10 @@ class _FakeRouter(Router):
         self._now = now
         self._raise_if_failing = raise_if_failing
         [self._node] = self.nodes()
-        self._lock = threading.Lock()  # guards the dictionaries below
+        self._lock = threading.Lock()  # guards everything below
         self._counters: dict[str, _Counter] = {}  # by series name
-        # The content of each write and its increment id, by idempotency key.
-        self._records: dict[str, tuple[object, str]] = {}
+        self._records: dict[str, _Record] = {}  # by idempotency key
+        self._sequences = itertools.count(1)
 
     def call(self, request: Request, ends_at: float) -> Response:
         self._raise_if_failing()
@@ -232,18 +246,20 @@ class _FakeRouter(Router):
     ) -> Response:
         starts = {name: self._find(name).start(query.get("at"), self._now()) for name in amounts}
         content = action, [(series_name(name), amounts[name]) for name in amounts]
-        key = request.key or new_key()
-        replayed = key in self._records
+        key, now = request.key or new_key(), self._now()
+        ttl_s = _check_key(request, now)
+        replayed = key in self._records and now <= self._records[key].expires_at
         if not replayed:
             for name, amount in amounts.items():
                 self._apply(action, self._find(name), starts[name], amount, query)
-            self._records[key] = content, f"{FAKE_REPLICA}-8000-{len(self._records) + 1:012x}"
-        original, increment_id = self._records[key]
-        if original != content:
+            increment_id = f"{FAKE_REPLICA}-8000-{next(self._sequences):012x}"
+            self._records[key] = _Record(content, increment_id, now + ttl_s)
+        record = self._records[key]
+        if record.content != content:
             detail = "this idempotency key was already used for a different request"
             raise _Rejected(detail, HTTPStatus.UNPROCESSABLE_ENTITY, "key-reused")
         counts = {name: self._find(name).total([starts[name]]) for name in amounts}
-        fields = {"id": increment_id, "count": next(iter(counts.values())), "counts": counts}
+        fields = {"id": record.id, "count": next(iter(counts.values())), "counts": counts}
         return Response(self._node, Outcome.OK, json=fields, replayed=replayed)
 
     def _apply(
@@ -262,6 +278,16 @@ class _FakeRouter(Router):
         self._counters[counter.series] = counter
         if not counter.values:
             del self._counters[counter.series]
+
+
+def _check_key(request: Request, now: float) -> float:
+    """Return the TTL of a write's key, unless a node would reject the key or the TTL."""
+    ttl_s = DEFAULT_KEY_TTL_S if request.key_ttl is None else request.key_ttl
+    if not MIN_KEY_TTL_S <= ttl_s <= MAX_KEY_TTL_S:
+        raise _Rejected("key_ttl must be from 60 seconds to 40 days")
+    if (timed := TIMED_KEY.fullmatch(request.key)) and int(timed[1]) + 1 < now - ttl_s:
+        raise _Rejected("this idempotency key is older than its TTL", problem="key-too-old")
+    return ttl_s
 
 
 def _read(counter: _Counter, query: Query, now: float) -> Fields:

@@ -27,7 +27,7 @@ COMMAND = [sys.executable, "-m", "counter_client"]
 
 def test_incr_prints_the_new_value_and_counts_a_key_once(run):
     assert run("incr", "incr/orders") == (0, "1\n", "")
-    assert run("incr", "incr/orders", -5, "--key", "k").stdout == "-4\n"
+    assert run("incr", "incr/orders", -5, "--key", "k", "--key-ttl", 600).stdout == "-4\n"
     assert run("incr", "incr/orders", -5, "--key", "k").stdout == "-4\n"
 
 

@@ -101,6 +101,7 @@ for subcommand in (
 @click.option("--min", type=int, metavar="N", help="Fail if the result would be below N.")
 @click.option("--max", type=int, metavar="N", help="Fail if the result would be above N.")
 @click.option("--key", help="Idempotency key: runs with the same key count once.")
+@click.option("--key-ttl", type=int, metavar="S", help="Keep the key for S seconds.")
 @click.option("--acks", default=1, metavar="N", help="Wait until N nodes have applied it.")
 @click.option("--durable", is_flag=True, help="Wait until it is on disk.")
 @click.pass_obj

@@ -3,6 +3,7 @@
 import enum
 import json
 import logging
+import math
 import re
 import shlex
 import ssl
@@ -87,6 +88,7 @@ class Request:
     Attributes:
         query: Parameters whose value is None are omitted.
         key: The idempotency key, or "" for none.
+        key_ttl: The key's lifetime in seconds, or None for the node's default.
         affinity: Requests with the same non-empty affinity prefer the same node.
         best_effort: Accept a response with too few acks once every node has been tried.
         is_report: The request covers many counters. It may take longer than others, and a node
@@ -98,6 +100,7 @@ class Request:
     query: Mapping[str, Any] = field(default_factory=dict)
     body: bytes | None = None
     key: str = ""
+    key_ttl: float | None = None
     affinity: str = ""
     best_effort: bool = False
     is_report: bool = False
@@ -105,6 +108,14 @@ class Request:
     def __post_init__(self) -> None:
         if not HEADER_VALUE.fullmatch(self.key):
             raise ValueError(f"a key must consist of visible ASCII characters: {self.key!r}")
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that carry the idempotency key."""
+        headers = {"Idempotency-Key": self.key} if self.key else {}
+        if self.key_ttl is not None:
+            headers["Idempotency-TTL"] = str(math.ceil(self.key_ttl))
+        return headers
 
     @property
     def target(self) -> str:
@@ -222,13 +233,12 @@ class Node:
             return Response(self, Outcome.NOT_SENT, "deadline exceeded")
         if log.isEnabledFor(logging.DEBUG):
             log.debug("%s", self._as_curl(request))
-        key_header = {"Idempotency-Key": request.key} if request.key else {}
         try:
             raw = self._pool.get().urlopen(
                 request.method,
                 self._location.path + request.target,
                 body=request.body,
-                headers=self._headers | key_header,
+                headers=self._headers | request.headers,
                 timeout=urllib3.Timeout(total=timeout),
                 retries=False,
                 redirect=False,
@@ -295,8 +305,8 @@ class Node:
 
     def _as_curl(self, request: Request) -> str:
         words = ["curl", "-X", request.method, self.url + request.target]
-        if request.key:
-            words += ["-H", f"Idempotency-Key: {request.key}"]
+        for name, value in request.headers.items():
+            words += ["-H", f"{name}: {value}"]
         if request.body:
             words += ["-d", request.body.decode()]
         token = ' -H "Authorization: Bearer $COUNTER_TOKEN"' if self._options.token else ""
