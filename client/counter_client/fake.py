@@ -19,7 +19,7 @@ from urllib.parse import unquote
 from .client import Counters
 from .names import DEFAULT_KEEP, WindowSpec, series_name, window_spec
 from .results import Count, CounterError
-from .times import format_timestamp, parse_span
+from .times import format_timestamp, is_future, parse_span
 from .transport.node import ConnectionOptions, Outcome, Request, Response
 from .transport.router import ClusterClock, Router, to_error
 from .transport.sessions import new_key
@@ -123,7 +123,7 @@ class _Counter:
         if self.spec is None:
             return None
         start = _window_at(self.spec, at) if at else self.spec.start(now)
-        if self.spec.is_ahead(start, now):
+        if at and is_future(_parse_span(at), now):
             raise _Rejected("at is in the future", problem="time-in-future")
         if self.has_expired(start, now):
             raise _Rejected(f"{self.name} no longer retains that window", problem="window-expired")
@@ -208,7 +208,8 @@ class _FakeRouter(Router):
             case "DELETE", "count":
                 return self._write(request, "delete", query, {name: 0})
             case "GET", "count":
-                fields = _read(self._find(name), query, self._now())
+                counter = self._counters.get(series_name(name)) or self._find(name)
+                fields = _read(counter, query, self._now())
             case "GET", "counts" if "format" in query:
                 body = _format_csv(self._match(query), query, self._now())
                 fields = _list(self._match(query), query, self._now())  # for `incomplete`
@@ -222,7 +223,7 @@ class _FakeRouter(Router):
         return Response(self._node, Outcome.OK, json=fields)
 
     def _find(self, name: str) -> _Counter:
-        """Return a counter with the longer of its own retention and that in `name`."""
+        """Return a counter as a write sees it: with the longer of its own KEEP and the name's."""
         series, spec = series_name(name), window_spec(name)
         counter = self._counters.get(series, _Counter(series, spec))
         if spec and spec.keep and counter.spec and spec.keep > (counter.spec.keep or DEFAULT_KEEP):
@@ -233,6 +234,8 @@ class _FakeRouter(Router):
         """Return the counters that a report covers, in name order."""
         spec = window_spec(f"@{query.get('window')}")
         window = spec.kind if spec else query.get("window")
+        if window == "none" and _has_period(query):
+            raise _Rejected("plain counters have no periods")
         return [
             counter
             for series, counter in sorted(self._counters.items())

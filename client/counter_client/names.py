@@ -16,7 +16,6 @@ MAX_NAME_BYTES = 256
 MAX_BATCH_NAMES = 1000
 MAX_BODY_BYTES = 63 * 1024  # nodes accept 64 KiB
 DEFAULT_KEEP = 60
-MAX_CLOCK_LEAD_S = 60  # how far an exact time may be ahead of the cluster's
 
 UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": DAY_S, "w": 7 * DAY_S}
 FIRST_MONDAY = -3 * DAY_S  # weeks start on Monday, but the Unix epoch was a Thursday
@@ -81,10 +80,6 @@ class WindowSpec:
     def oldest_start(self, now: float) -> int:
         """Return the start of the oldest window that is still retained."""
         return self.start(now, shift=-(self.keep or DEFAULT_KEEP))
-
-    def is_ahead(self, start: int, now: float) -> bool:
-        """Return whether a window cannot be written yet, even in the earliest time zone."""
-        return start > now + (DAY_S if self.is_whole_days else MAX_CLOCK_LEAD_S)
 
 
 def window_spec(name: str) -> WindowSpec | None:

@@ -7,6 +7,7 @@ from datetime import date, datetime, timezone
 from functools import lru_cache
 
 DAY_S = 86_400
+MAX_CLOCK_LEAD_S = 60  # how far an exact time may be ahead of the cluster's
 
 # An aware datetime, a date, Unix time, or a string such as "2026-11", "2026-11-03" or
 # "2026-11-03T10:00:00Z".
@@ -47,6 +48,11 @@ def parse_span(text: str) -> range:
     else:
         start, seconds = int(parse_timestamp(text).timestamp()), 1
     return range(start, start + seconds)
+
+
+def is_future(span: range, now: float) -> bool:
+    """Return whether it is too early to write at a time. A date may be a day ahead of UTC."""
+    return span.start > now + (DAY_S if len(span) > 1 else MAX_CLOCK_LEAD_S)
 
 
 @lru_cache(maxsize=4096)  # a report repeats the same few windows for every counter

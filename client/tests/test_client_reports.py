@@ -80,6 +80,7 @@ def test_short_retention_is_reported(counters, caplog, report):
         {"at": f"{TODAY:%Y-%m}"},
         {"start": midnight(1) + timedelta(hours=1)},
         {"end": TODAY},
+        {"last": 1, "window": "none"},
         {"at": TODAY, "last": 1},
         {"start": "yesterday"},
     ],

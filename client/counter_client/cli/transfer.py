@@ -12,7 +12,7 @@ import click
 from ..client import Counters
 from ..names import DEFAULT_KEEP, WindowSpec, escape_name, series_name, window_spec
 from ..results import Refused
-from ..times import format_timestamp, parse_span
+from ..times import DAY_S, format_timestamp, is_future, parse_span
 from .ledger import Counts, Ledger, Slot
 from .options import ExitStatus, Invocation, report, tolerate_output_errors
 from .reads import ReadCommand, prefix_argument, window_option
@@ -108,7 +108,9 @@ def parse_start(text: str, spec: WindowSpec, now: float) -> int:
     start = spec.start(span[0])
     if spec.start(span[-1]) != start:
         raise ValueError(f"START spans several windows of {spec.kind}")
-    if spec.is_ahead(start, now):
+    if spec.is_whole_days:  # the row is sent with a date, as it may be an exported local day
+        span = range(start, start + DAY_S)
+    if is_future(span, now):
         raise ValueError("START is in the future")
     return start
 
