@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from operator import itemgetter
 
-from counter.crdt.table import NamedCounter, Series, current_value, listed_name
+from counter.crdt.series import NamedCounter, Series, current_value, listed_name
 from counter.crdt.windows import MAX_KEEP, Width
 
 PLAIN = "none"  # the kind of a counter without windows; that of a series is its width
@@ -153,7 +153,7 @@ class Report:
         if width is None:
             values = [value for _, value in self.totals()]
             return {"total": sum(values), "counters": len(values), "windows": []}
-        windows = self._windows or Period().windows(width, 0, self._now)
+        windows = Period().windows(width, 0, self._now) if self._windows is None else self._windows
         counts: defaultdict[int, int] = defaultdict(int)
         counters = 0
         for _, series in self._pace(self._matches.items()):
@@ -166,9 +166,10 @@ class Report:
 
     def rows(self) -> Iterator[tuple[str, list[tuple[str, int]]]]:
         """Yield each counter's name with its written windows, as (start, count)."""
+        windows = EVERY_WINDOW if self._windows is None else self._windows
         for name, counter in self._pace(self._matches.items()):
             if isinstance(counter, Series):
-                counts = window_counts(counter, self._windows or EVERY_WINDOW, self._now)
+                counts = window_counts(counter, windows, self._now)
                 width = counter.width
                 rows = [(format_time(width.start_of(i)), count) for i, count in counts.items()]
                 yield listed_name(name, counter), rows

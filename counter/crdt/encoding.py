@@ -26,7 +26,7 @@ from .changes import (
     Reset,
 )
 from .identifiers import MAX_SEQUENCE, SESSION, IncrementId, Replica, is_replica
-from .windows import is_stored_name
+from .windows import check_stored_names
 
 MAX_UNIX_TIME = 1e12
 
@@ -65,10 +65,11 @@ def _decode_delta(
         after=_decode_integer(after, 0, MAX_SEQUENCE),
         page_end=_decode_integer(page_end, after + 1, MAX_SEQUENCE),
         through=_decode_integer(through, page_end, MAX_SEQUENCE),
-        entries={_decode_name(name): _decode_entry(*entry) for name, entry in entries.items()},
+        entries={name: _decode_entry(*entry) for name, entry in entries.items()},
         records=[_decode_record(replica, record) for record in records],
-        resets={_decode_name(name): _decode_reset(*reset) for name, reset in resets.items()},
+        resets={name: _decode_reset(*reset) for name, reset in resets.items()},
     )
+    check_stored_names([*delta.entries, *delta.resets])
     _check_order(delta, [sequence for sequence, _ in delta.entries.values()])
     _check_order(delta, [record.sequence for record in delta.records])
     _check_order(delta, [reset.sequence for reset in delta.resets.values()])
@@ -121,9 +122,9 @@ def _decode_batch(pairs: Any, last_sequence: int) -> Batch:
         raise ValueError("a batch is empty or too large")
     if len(pairs) > last_sequence:
         raise ValueError("a batch would start before sequence 1")
+    check_stored_names([name for name, _ in pairs])
     return tuple(
-        (_decode_name(name), _decode_integer(amount, -MAX_AMOUNT, MAX_AMOUNT))
-        for name, amount in pairs
+        (name, _decode_integer(amount, -MAX_AMOUNT, MAX_AMOUNT)) for name, amount in pairs
     )
 
 
@@ -136,14 +137,7 @@ def _decode_id(replica: Any, sequence: Any) -> IncrementId:
     return _decode_replica(replica), _decode_integer(sequence, 1, MAX_SEQUENCE)
 
 
-# These caches skip the validation of repeated strings, and let them share one copy in memory.
-@lru_cache(maxsize=16_384)
-def _decode_name(text: str) -> str:
-    if not is_stored_name(text):
-        raise ValueError("malformed counter name")
-    return text
-
-
+# The cache also lets all occurrences of an id share one string.
 @lru_cache(maxsize=4096)
 def _decode_replica(text: str) -> Replica:
     if not is_replica(text):

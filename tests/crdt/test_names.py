@@ -6,9 +6,9 @@ import pytest
 
 from counter.crdt.windows import (
     canonical_name,
-    check_name,
+    check_names,
+    check_stored_names,
     expiry_time,
-    is_stored_name,
     parse_series,
     resolve_name,
 )
@@ -37,18 +37,21 @@ def unix_time(date):
 
 @pytest.mark.parametrize("name", VALID)
 def test_valid_stored_name(name):
-    assert is_stored_name(name)
+    check_stored_names([name])
+    check_stored_names(["before", name, "after@1h:60/1"])
 
 
 @pytest.mark.parametrize("name", INVALID)
 def test_invalid_stored_name(name):
-    assert not is_stored_name(name)
+    for names in ([name], ["before", name, "after@1h:60/1"]):
+        with pytest.raises(ValueError, match="window"):
+            check_stored_names(names)
 
 
 @pytest.mark.parametrize("name", ["w@", "w@0h", "w@1h:1001", "w@367d", "@1h", "a@b@1h"])
 def test_invalid_series_is_rejected(name):
     with pytest.raises(ValueError, match="window"):
-        check_name(name)
+        check_names([name])
 
 
 def test_name_with_slashes_can_have_windows():

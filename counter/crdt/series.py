@@ -1,0 +1,94 @@
+"""The values of one counter's windows, laid out so that any period is a slice."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from .windows import DEFAULT_KEEP, Width, Window, parse_window
+
+
+@dataclass(slots=True)
+class Series:
+    """The stored windows of one counter, as three columns that are sorted by index.
+
+    A window that was written with two retentions has two rows, and its value is their sum.
+
+    Attributes:
+        keep: The longest retention of any row.
+        generation: See CounterTable.copy().
+        newest: The last row's window, while CounterTable may take its shortcut to that row.
+    """
+
+    width: Width
+    keep: int
+    generation: int = 0
+    indexes: list[int] = field(default_factory=list)
+    names: list[str] = field(default_factory=list)  # the stored names
+    counts: list[int] = field(default_factory=list)
+    newest: Window | None = None
+
+    def rows(self, first: int, stop: int) -> slice:
+        """Return the rows of the windows from index `first` up to, but excluding, `stop`."""
+        return slice(bisect_left(self.indexes, first), bisect_left(self.indexes, stop))
+
+    def value(self, index: int) -> int:
+        """Return the value of a window, or 0 if it has not been written."""
+        return sum(self.counts[self.rows(index, index + 1)])
+
+    def find(self, counter: str) -> int | None:
+        """Return the row of a stored window, if it has one."""
+        index = parse_window(counter).index
+        row = bisect_left(self.indexes, index)
+        while row < len(self.indexes) and self.indexes[row] == index:
+            if self.names[row] == counter:
+                return row
+            row += 1
+        return None
+
+    def insert(self, counter: str) -> int:
+        """Add a row for a stored window, starting at 0, and return its position."""
+        window = parse_window(counter)
+        row = bisect_right(self.indexes, window.index)
+        self.indexes.insert(row, window.index)
+        self.names.insert(row, counter)
+        self.counts.insert(row, 0)
+        self.keep = max(self.keep, window.keep)
+        return row
+
+    def remove(self, row: int) -> None:
+        """Remove a row, and with it perhaps the longest retention."""
+        del self.indexes[row], self.names[row], self.counts[row]
+        if not any(parse_window(name).keep == self.keep for name in reversed(self.names)):
+            self.keep = max((parse_window(name).keep for name in self.names), default=0)
+
+    def copy(self, generation: int = 0) -> "Series":
+        """Return a series that is not affected by changes to this one."""
+        columns = self.indexes.copy(), self.names.copy(), self.counts.copy()
+        return Series(self.width, self.keep, generation, *columns)
+
+
+# A canonical name, with a plain counter's value or a series.
+NamedCounter = tuple[str, int | Series]
+
+
+def listed_name(name: str, counter: int | Series) -> str:
+    """Return a counter's name in listings, which show any retention other than the default."""
+    if isinstance(counter, Series) and counter.keep != DEFAULT_KEEP:
+        return f"{name}:{counter.keep}"
+    return name
+
+
+def current_value(counter: int | Series, now: float) -> int:
+    """Return a plain counter's value, or that of a series' current window."""
+    return counter.value(counter.width.index_at(now)) if isinstance(counter, Series) else counter
+
+
+def stored_values(counters: Iterable[NamedCounter]) -> dict[str, int]:
+    """Return the value of every plain counter and every window, by stored name."""
+    values: dict[str, int] = {}
+    for name, counter in counters:
+        if isinstance(counter, Series):
+            values.update(zip(counter.names, counter.counts, strict=True))
+        else:
+            values[name] = counter
+    return values
