@@ -20,7 +20,22 @@ read  -     views/
 """
 OWNER, ACME, PAGE = ({"Authorization": f"Bearer {token}"} for token in ("owner", "acme", "page"))
 SECRET_VALUE = 987_654_321_987
-COUNTS = {"billing": SECRET_VALUE, "jobs/done": 1, "usage/acme/api": 3, "usage/acme/disk": 2}
+COUNTS = {
+    "billing": SECRET_VALUE,
+    "billing@1d": SECRET_VALUE,
+    "jobs/done": 1,
+    "usage/acme/api": 3,
+    "usage/acme/disk": 2,
+}
+QUERIES = [
+    "",
+    "count=billing",
+    "prefix=bill",
+    "order=value",
+    "format=csv",
+    "last=2",
+    "window=none",
+]
 
 
 @pytest.fixture
@@ -48,7 +63,7 @@ def test_no_route_reveals_or_changes_a_counter_outside_the_prefix(node, headers)
         target = f"{path}/billing" if path in PATHS_WITH_COUNTER else path
         body = {"billing": 1} if path == "/increments" else None
         for method in routes:
-            for query in ("", "count=billing", "prefix=bill", "order=value", "format=csv"):
+            for query in QUERIES:
                 text = node.request(method, f"{target}?{query}", json=body, headers=headers).text
                 assert "billing" not in text, (method, target, query)
                 assert str(SECRET_VALUE)[:9] not in text, (method, target, query)

@@ -1,8 +1,6 @@
 """The dashboard in Chromium, driven by Selenium."""
 
 import contextlib
-import os
-import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import pairwise
@@ -19,10 +17,7 @@ Keys = webdriver.Keys
 
 pytestmark = pytest.mark.heavy
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
-CHROMEDRIVER = shutil.which("chromedriver")
 CSS = "css selector"
-CHROMIUM_FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
 LAYOUTS = [(390, "light"), (390, "dark"), (1280, "light"), (1280, "dark")]
 LONG_NAME = "service.europe-west/" + "checkout." * 24
 MAX_AMOUNT = 2**53 - 1
@@ -79,20 +74,6 @@ while (texts.nextNode()) {
 }
 return found;
 """
-
-
-@pytest.fixture(scope="module")
-def browser():
-    if not (CHROMIUM and CHROMEDRIVER) and "CI" not in os.environ:
-        pytest.skip("requires chromium and chromedriver")
-    options = webdriver.ChromeOptions()
-    options.binary_location = CHROMIUM
-    for flag in CHROMIUM_FLAGS:
-        options.add_argument(flag)
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    browser = webdriver.Chrome(options, webdriver.ChromeService(CHROMEDRIVER))
-    yield browser
-    browser.quit()
 
 
 class Page:
