@@ -1,0 +1,289 @@
+"""deploy/nginx.conf and deploy/Caddyfile, run by the real programs."""
+
+import contextlib
+import http.client
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from tests.helpers import DEADLINE_S, PROGRAM, Client, wait_until, write_private
+
+pytestmark = pytest.mark.heavy
+
+DEPLOY = PROGRAM.parent / "deploy"
+TOKENS = "write owner\ncount - views/@1d:400\nread - views/"
+OWNER = {"Authorization": "Bearer owner"}
+NAMES = [f"views/{number}@1d:400" for number in range(20)]  # enough to reach every node
+
+
+def find_free_port():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return server.getsockname()[1]
+
+
+def is_listening(port):
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+def prepare_nginx(config, folder):
+    """Write a configuration that stays inside `folder`, and return the command to run it."""
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = "".join(f"{kind}_temp_path {kind};" for kind in kinds)
+    (folder / "config").write_text(config.replace("http {", f"http {{ access_log off; {paths}"))
+    return ["nginx", "-p", folder, "-c", "config", "-e", "stderr", "-g", "daemon off; pid pid;"]
+
+
+def prepare_caddy(config, folder):
+    (folder / "config").write_text("{\nadmin off\n}\n" + config)
+    return ["caddy", "run", "--adapter", "caddyfile", "--config", folder / "config"]
+
+
+@pytest.fixture(params=["nginx.conf", "Caddyfile"])
+def recipe(request):
+    return request.param
+
+
+@pytest.fixture
+def start_proxy(recipe, tmp_path):
+    """A factory that takes three node addresses, starts the proxy and returns a client."""
+    with contextlib.ExitStack() as stack:
+
+        def start(addresses):
+            port = find_free_port()
+            config = (DEPLOY / recipe).read_text().replace("8000", str(port))
+            for placeholder, address in enumerate(addresses, start=8080):
+                config = config.replace(f"127.0.0.1:{placeholder}", address)
+            prepare = prepare_nginx if recipe == "nginx.conf" else prepare_caddy
+            command = prepare(config, tmp_path)
+            if "CI" not in os.environ and shutil.which(command[0]) is None:
+                pytest.skip(f"{command[0]} is not installed")
+            environment = os.environ | {"HOME": str(tmp_path)}  # where Caddy saves its state
+            process = stack.enter_context(subprocess.Popen(command, env=environment))
+            stack.callback(process.terminate)
+            wait_until(lambda: is_listening(port))
+            return stack.enter_context(Client(f"127.0.0.1:{port}"))
+
+        yield start
+
+
+class Cluster:
+    """Three node processes that have tokens and keep their ports when they restart."""
+
+    def __init__(self, start_process, folder):
+        self.addresses = [f"127.0.0.1:{find_free_port()}" for _ in range(3)]
+        self._start_process = start_process
+        self._options = [
+            f"--peers={','.join(self.addresses)}",
+            f"--token-file={write_private(folder / 'tokens', TOKENS)}",
+            f"--secret-file={write_private(folder / 'secret', 's' * 32)}",
+        ]
+        self._processes = {address: self._start(address) for address in self.addresses}
+        self._wait_until_ready()
+
+    def restart(self, address):
+        self._processes[address].send_signal(signal.SIGTERM)
+        assert self._processes[address].wait() == 0
+        self._processes[address] = self._start(address)
+        self._wait_until_ready()
+
+    def _start(self, address):
+        return self._start_process(f"--port={address.partition(':')[2]}", *self._options)
+
+    def _wait_until_ready(self):
+        clients = [process.client for process in self._processes.values()]
+        wait_until(lambda: all(client.get("/readyz").ok for client in clients))
+
+
+@pytest.fixture
+def cluster(start_process, tmp_path):
+    return Cluster(start_process, tmp_path)
+
+
+@pytest.fixture
+def proxy(start_proxy, cluster):
+    return start_proxy(cluster.addresses)
+
+
+def count_views(proxy):
+    paths = [f"/count/{name}?last=2&fresh=active" for name in NAMES]
+    return sum(proxy.get(path, headers=OWNER).json()["total"] for path in paths)
+
+
+def test_rolling_restart_loses_no_request(proxy, cluster, recipe):
+    done = threading.Event()
+
+    def send_until_done(options):
+        statuses = Counter()
+        with Client(proxy.address) as client:
+            while not done.is_set():
+                statuses.update(
+                    client.post(f"/increment/{n}", **options).status_code for n in NAMES
+                )
+        return statuses
+
+    senders = [{}, {"headers": OWNER}]
+    if recipe == "nginx.conf":
+        senders.append({"headers": OWNER, "json": {"amount": 1}})
+    with ThreadPoolExecutor() as pool:
+        results = pool.map(send_until_done, senders)
+        try:
+            for address in cluster.addresses:
+                cluster.restart(address)
+        finally:
+            done.set()
+    statuses = sum(results, Counter())
+    assert statuses == {200: count_views(proxy)}
+
+
+def test_every_spelling_of_a_name_reaches_the_same_node(proxy):
+    replicas = set()
+    for page in range(20):
+        spellings = [f"a/{page}@1d", f"a%2F{page}%401d", f"a/{page}@24h:60", f"a/{page}@1d?max=9"]
+        responses = [proxy.post(f"/increment/{name}", headers=OWNER) for name in spellings]
+        [replica] = {response.json()["id"][:18] for response in responses}
+        replicas.add(replica)
+    assert len(replicas) > 1
+
+
+def test_anonymous_and_other_writes_reach_the_same_node(proxy):
+    for name in NAMES:
+        responses = [proxy.post(f"/increment/{name}", headers=each) for each in ({}, OWNER)]
+        assert len({response.json()["id"][:18] for response in responses}) == 1
+
+
+@pytest.mark.parametrize("name", ["a//b/", "über uns", "100%25", "{env.HOME}"])
+def test_names_arrive_unchanged(proxy, name):
+    response = proxy.post(f"/increment/{name}", headers=OWNER)
+    assert response.json()["name"] == name.replace("%25", "%")
+
+
+def test_streams_are_not_buffered(proxy):
+    with proxy.get("/watch/views/home", stream=True) as stream:
+        assert next(stream.iter_lines(chunk_size=1)).startswith(b"data: ")
+
+
+DISGUISES = [
+    "/{}",
+    "//{}",
+    "/./{}",
+    "/count/../{}",
+    "/count/%2e%2e/{}",
+    "/{}/../../count",
+    "/%2f{}",
+    "/{}?",
+    "/{}#",
+    "/{};",
+    "http://localhost/{}",
+]
+
+
+def test_peer_endpoints_and_metrics_are_out_of_reach(start_proxy, node):
+    """This node has neither tokens nor a secret, so only the proxy protects it."""
+    proxy = start_proxy([node.address] * 3)
+    paths = ["internal/pull", "%69nternal/pull", "internal%2fpull", "metrics", "%6detrics"]
+    for path in [*paths, "METRICS"]:
+        for disguise in DISGUISES:
+            # requests would normalize these targets before sending them.
+            connection = http.client.HTTPConnection(proxy.address, timeout=DEADLINE_S)
+            with contextlib.closing(connection):
+                connection.request("POST" if "pull" in path else "GET", disguise.format(path))
+                assert connection.getresponse().status in (400, 403, 404, 405)
+    served = r'requests_total\{route="/(internal|metrics).*\} [1-9]'
+    assert not re.search(served, node.get("/metrics").text)
+
+
+# Failures that real nodes produce only by chance.
+
+
+class FaultyHandler(BaseHTTPRequestHandler):
+    """Fails the first write that any of the upstreams receives, and records every write."""
+
+    def do_GET(self):
+        self.respond(200)
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.writes.append(self.headers)
+        status = self.server.first_status if len(self.server.writes) == 1 else 200
+        if status is not None:
+            self.respond(status)
+
+    do_DELETE = do_POST
+
+    def respond(self, status):
+        self.send_response(status)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+
+@pytest.fixture
+def start_faulty_proxy(start_proxy):
+    """A factory that returns a proxy and the headers of the writes that it has forwarded.
+
+    It takes the status of the first response, or None to close the connection without one.
+    """
+    with contextlib.ExitStack() as stack:
+
+        def start(first_status):
+            writes, addresses = [], []
+            for _ in range(3):
+                server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), FaultyHandler))
+                server.writes, server.first_status = writes, first_status
+                threading.Thread(target=server.serve_forever, args=[0.01]).start()
+                stack.callback(server.shutdown)
+                addresses.append(f"127.0.0.1:{server.server_port}")
+            return start_proxy(addresses), writes
+
+        yield start
+
+
+def list_keys(writes):
+    return [(headers["Idempotency-Key"], headers["Idempotency-TTL"]) for headers in writes]
+
+
+@pytest.mark.parametrize("first_status", [503, None])
+def test_write_is_retried_with_one_generated_key(start_faulty_proxy, first_status):
+    proxy, writes = start_faulty_proxy(first_status)
+    assert proxy.post("/increment", headers=OWNER).ok
+    key = writes[0]["Idempotency-Key"]
+    assert key
+    assert list_keys(writes) == [(key, "60")] * 2
+
+
+@pytest.mark.parametrize("ttl", ["86400", None])
+def test_clients_own_key_keeps_its_ttl(start_faulty_proxy, ttl):
+    proxy, writes = start_faulty_proxy(None)
+    assert proxy.post("/increment", headers={"Idempotency-Key": "k", "Idempotency-TTL": ttl}).ok
+    assert list_keys(writes) == [("k", ttl)] * 2
+
+
+def test_anonymous_write_is_retried_without_a_key_after_a_503(start_faulty_proxy):
+    proxy, writes = start_faulty_proxy(503)
+    assert proxy.post("/increment").ok
+    assert list_keys(writes) == [(None, None)] * 2
+
+
+@pytest.mark.parametrize("method", ["POST", "DELETE"])
+def test_anonymous_write_that_may_have_counted_is_not_retried(start_faulty_proxy, method):
+    proxy, writes = start_faulty_proxy(None)
+    assert proxy.request(method, "/count").status_code == 502
+    assert len(writes) == 1
+
+
+@pytest.mark.parametrize("headers", [{}, OWNER])
+def test_body_survives_refused_connections(start_proxy, start_node, headers):
+    node = start_node()
+    proxy = start_proxy(["127.0.0.1:1", "127.0.0.1:2", node.address])
+    for number in range(10):
+        response = proxy.post(f"/increment/{number}", json={"amount": 5}, headers=headers)
+        assert response.json()["count"] == 5
