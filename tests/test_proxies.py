@@ -167,6 +167,11 @@ def test_names_arrive_unchanged(proxy, name):
     assert response.json()["name"] == name.replace("%25", "%")
 
 
+def test_oversized_body_is_rejected(start_proxy, node):
+    proxy = start_proxy([node.address] * 3)
+    assert proxy.post("/increments", data=" " * 200_000).status_code == 413
+
+
 def test_streams_are_not_buffered(proxy):
     with proxy.get("/watch/views/home", stream=True) as stream:
         assert next(stream.iter_lines(chunk_size=1)).startswith(b"data: ")
