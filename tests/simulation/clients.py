@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from counter.crdt.changes import Change, Delta
+from counter.crdt.changes import Batch, Change, Delta
 from counter.crdt.errors import KeyReused, NotCounted
 from counter.crdt.identifiers import (
     MAX_SEQUENCE,
@@ -21,14 +21,15 @@ from counter.crdt.identifiers import (
 )
 from counter.crdt.limits import Bounds
 from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_OPTIONS, WriteOptions
-from counter.crdt.windows import parse_series, resolve_name
+from counter.crdt.windows import expiry_time, parse_series, resolve_name, without_keep
 from tests.simulation import internals
 from tests.simulation.network import Network, Node
 
 KEY_WINDOW_S = 100.0
 
 PLAIN_NAMES = list("abcdefgh")
-SERIES = "s@30s:2"
+SERIES = "s@30s"
+KEEPS = (2, 2, 2, 2, 4)  # each attempt picks one; once a node knows the longer one, it stays
 NAMES = [*PLAIN_NAMES, SERIES]
 KEYS = [KeyWithTtl(f"key-{ttl_s}-{copy}", ttl_s) for ttl_s in (80, 100, 130) for copy in (1, 2)]
 AMOUNTS = (-3, -1, 1, 2, 5)
@@ -36,6 +37,7 @@ CONFLICTING_AMOUNT = 7  # not in AMOUNTS, so a conflicting request differs from 
 
 # Probabilities per request.
 RESET_RATE = 0.05
+DELETE_RATE = 0.04
 KEY_CONFLICT_RATE = 0.2
 BOUNDED_RATE = 0.15
 PROXY_RETRY_RATE = 0.25
@@ -49,6 +51,7 @@ class Request:
 
     Attributes:
         amounts: The amount to add to each counter. For a reset, one counter's new value.
+        is_deletion: The reset is of every window of the series.
         sent_at: The virtual time of the first attempt.
         is_withdrawn: The client saw a rejection and advanced its session. A copy that a proxy
             had sent earlier may still have been counted.
@@ -60,6 +63,7 @@ class Request:
     is_reset: bool = False
     key: Key | None = None
     options: WriteOptions = NO_OPTIONS
+    is_deletion: bool = False
     is_withdrawn: bool = False
     ids: set[IncrementId] = field(default_factory=set)
 
@@ -133,10 +137,12 @@ class Clients:
             # Repeat the same operation. The key has expired, so it must count as a new request.
             request.amounts = first_use.amounts
             request.is_reset = first_use.is_reset
+            request.is_deletion = first_use.is_deletion
         self._send(request)
         if self._random.random() < KEY_CONFLICT_RATE:
             conflicting = self._new_request(key)
             conflicting.amounts = dict.fromkeys(conflicting.amounts, CONFLICTING_AMOUNT)
+            conflicting.is_deletion = False
             self._send(conflicting)
 
     def retry(self) -> None:
@@ -168,7 +174,7 @@ class Clients:
 
     def reset_everywhere(self) -> None:
         """Reset one counter on all nodes at the same moment."""
-        name = self._random.choice(PLAIN_NAMES)
+        name = self._random.choice([self._random.choice(PLAIN_NAMES), SERIES])
         for node in self._running_nodes():
             value = self._random.choice((0, 10, 10, 20))
             self._send(Request({name: value}, self._network.now, is_reset=True), node)
@@ -206,12 +212,16 @@ class Clients:
     def _new_request(self, key: Key | None = None) -> Request:
         rng = self._random
         is_reset = rng.random() < RESET_RATE
-        if is_reset:
-            amounts = {rng.choice(PLAIN_NAMES): rng.choice((0, 0, 10))}
+        is_deletion = rng.random() < DELETE_RATE
+        if is_deletion:
+            amounts = {SERIES: 0}
+        elif is_reset:
+            amounts = {rng.choice(NAMES): rng.choice((0, 0, 10))}
         else:
             names = rng.sample(NAMES, rng.choice((1, 1, 1, 4, 8)))
             amounts = {name: rng.choice(AMOUNTS) for name in names}
-        request = Request(amounts, self._network.now, is_reset, key)
+        request = Request(amounts, self._network.now, is_reset or is_deletion, key)
+        request.is_deletion = is_deletion
         if key:
             self._keyed.append(request)
         return request
@@ -225,12 +235,17 @@ class Clients:
             return None
         store = node.store
         now = node.now()
+        spelling = f"{SERIES}:{self._random.choice(KEEPS)}"
+        amounts = {spelling if name == SERIES else name: n for name, n in request.amounts.items()}
+        batch = predict_batch(node, request, spelling)
         try:
-            if request.is_reset:
-                [(name, value)] = request.amounts.items()
+            if request.is_deletion:
+                result = store.delete(spelling, now, request.key)
+            elif request.is_reset:
+                [(name, value)] = amounts.items()
                 result = store.reset(name, value, now, request.key)
             else:
-                result = store.increment_many(request.amounts, now, request.key, request.options)
+                result = store.increment_many(amounts, now, request.key, request.options)
         except KeyReused:
             assert not any(map(store.has_applied, request.ids)), "a retry was not recognized"
             return None
@@ -240,32 +255,28 @@ class Clients:
             assert result.id in request.ids, "a request was mistaken for another"
         else:
             assert not any(map(store.has_applied, request.ids)), "a retry was counted again"
-            assert not request.is_reset or result.values == request.amounts, "a reset failed"
-            self._record(node, request, result.id)
+            assert not request.is_reset or result.values == amounts, "a reset failed"
+            self._record(node, request, batch, result.id)
             node.push_soon()
         return result.id
 
     # The oracle.
 
-    def _record(self, node: Node, request: Request, last_id: IncrementId) -> None:
+    def _record(self, node: Node, request: Request, batch: Batch, last_id: IncrementId) -> None:
         """Remember the increments that a node has just created for a request."""
         request.ids.add(last_id)
-        erases: set[IncrementId] = set()
-        builds_on: set[IncrementId] = set()
-        if request.is_reset:
-            stable = internals.stable_vector(node)
-            for increment_id, earlier in self._applied(node).items():
-                if earlier.counter in request.amounts:
-                    erases |= {increment_id, *earlier.erases}
-                    builds_on |= earlier.builds_on
-                    if earlier.request.is_reset and covers(stable, increment_id):
-                        builds_on.add(increment_id)
+        stable = internals.stable_vector(node)
+        applied = self._applied(node) if request.is_reset else {}
         replica, last = last_id
-        first = last - len(request.amounts) + 1
-        for sequence, (name, amount) in enumerate(request.amounts.items(), first):
+        for sequence, (counter, amount) in enumerate(batch, last - len(batch) + 1):
             assert (replica, sequence) not in self._increments, "an id was issued twice"
-            counter = resolve_name(name, node.now())
-            increment = Increment(counter, amount, request, last_id, erases, builds_on)
+            increment = Increment(counter, amount, request, last_id, set(), set())
+            for increment_id, earlier in applied.items():
+                if earlier.counter == counter:
+                    increment.erases |= {increment_id, *earlier.erases}
+                    increment.builds_on |= earlier.builds_on
+                    if earlier.request.is_reset and covers(stable, increment_id):
+                        increment.builds_on.add(increment_id)
             self._increments[replica, sequence] = increment
 
     def would_count_twice(self, changes: Iterable[Change]) -> bool:
@@ -289,7 +300,7 @@ class Clients:
         actual = {
             counter: value
             for counter, value in read_values(node).items()
-            if counter not in unpredictable
+            if without_keep(counter) not in unpredictable
         }
         values = self._expected_values(node, applied)
         expected = {counter: values[counter] for counter in actual}
@@ -311,11 +322,12 @@ class Clients:
             if not increment.request.is_reset:
                 values[increment.counter] += increment.amount
             elif increment.amount != 0:  # a reset to 0 erases, but has no value to compete with
-                competing_resets[increment.counter].append(increment_id)
-        # The remaining resets of a counter are concurrent. The one with the highest id wins.
-        for counter, ids in competing_resets.items():
-            winner = applied[max(ids)]
-            values[counter] += winner.amount
+                competing_resets[without_keep(increment.counter)].append(increment_id)
+        # The remaining resets of a counter are concurrent. The longest retention wins, and then
+        # the highest id.
+        for ids in competing_resets.values():
+            winner = applied[max(ids, key=lambda each: (expiry_time(applied[each].counter), each))]
+            values[winner.counter] += winner.amount
         return values
 
     def _applied(self, node: Node) -> dict[IncrementId, Increment]:
@@ -349,6 +361,19 @@ class Clients:
         return duplicates
 
 
+def predict_batch(node: Node, request: Request, spelling: str) -> Batch:
+    """Return the stored names and amounts that a request will write if a node counts it now."""
+    series = node.store.copy_series(spelling)
+    window = resolve_name(spelling, node.now(), series.keep)
+    if request.is_deletion:
+        return tuple((name, 0) for name in [*series.names, resolve_name(spelling, at=0)])
+    batch = [(window if name == SERIES else name, n) for name, n in request.amounts.items()]
+    if request.is_reset and SERIES in request.amounts:
+        siblings = [name for name in series.names if without_keep(name) == without_keep(window)]
+        batch[:0] = [(name, 0) for name in siblings if name != window]
+    return tuple(batch)
+
+
 def covers(vector: Mapping[Replica, int], increment_id: IncrementId) -> bool:
     """Return whether a version vector includes an id."""
     replica, sequence = increment_id
@@ -362,7 +387,7 @@ def unpredictable_counters(applied: Mapping[IncrementId, Increment]) -> set[str]
     later can receive it before those resets, and has no defined value until it catches up.
     """
     return {
-        increment.counter
+        without_keep(increment.counter)
         for increment in applied.values()
         if not increment.builds_on <= applied.keys()
     }
@@ -373,8 +398,10 @@ def read_values(node: Node) -> dict[str, int]:
     now = node.now()
     values = {name: node.store.value(name, now) for name in PLAIN_NAMES}
     if node.has_correct_time:
-        series = parse_series(SERIES)
-        current = series.width.index_at(now)
-        for start in map(series.width.start_of, range(current - series.keep, current + 1)):
-            values[resolve_name(SERIES, start)] = node.store.value(SERIES, start)
+        stored = node.store.values()
+        current = parse_series(SERIES).width.index_at(now)
+        for keep in set(KEEPS):
+            for index in range(current - keep, current + 1):
+                window = f"{SERIES}:{keep}/{index}"
+                values[window] = stored.get(window, 0)
     return values

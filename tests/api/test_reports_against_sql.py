@@ -1,0 +1,118 @@
+"""Random writes, corrections and reports on three nodes give the same answers as SQLite."""
+
+import csv
+import sqlite3
+import uuid
+from datetime import date, timedelta
+
+import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
+
+TODAY = date(2026, 12, 15)  # see the `noon` fixture
+
+nodes = st.integers(0, 2)
+pages = st.sampled_from(["a", "a/b", "a/c", "d"])
+prefixes = st.sampled_from(["", "a", "a/", "e"])
+# Each of these retains every date below, so the choice must not affect any answer.
+suffixes = st.sampled_from(["@1d", "@24h", "@1d:10", "@1d:400"])
+dates = st.integers(-4, 1).map(lambda days: TODAY + timedelta(days))
+periods = st.tuples(dates, st.integers(1, 7)).map(lambda p: (p[0], p[0] + timedelta(p[1])))
+amounts = st.integers(-5, 5).filter(bool)
+
+IN_PERIOD = "FROM events WHERE instr(page, ?) = 1 AND day >= ? AND day < ?"
+
+
+class Reports(RuleBasedStateMachine):
+    """Applies each write to any node and to a table of events, and reads from any node."""
+
+    def __init__(self, cluster):
+        super().__init__()
+        self.cluster = cluster
+        self.root = f"{uuid.uuid4()}/"  # examples share the cluster
+        self.sql = sqlite3.connect(":memory:")
+        self.sql.execute("CREATE TABLE events (page, day, amount)")
+
+    def teardown(self):
+        self.sql.close()
+
+    @rule(
+        node=nodes, batch=st.dictionaries(pages, amounts, min_size=1), suffix=suffixes, day=dates
+    )
+    def increment(self, node, batch, suffix, day):
+        names = {self.root + page + suffix: amount for page, amount in batch.items()}
+        self.write(node, "POST", "/increments", {"at": day}, json=names)
+        for page, amount in batch.items():
+            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
+
+    @rule(node=nodes, page=pages, suffix=suffixes, day=dates, value=st.integers(0, 2))
+    def reset(self, node, page, suffix, day, value):
+        self.write(node, "POST", f"/reset/{self.root}{page}{suffix}", {"at": day, "to": value})
+        self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
+        if value:
+            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), value))
+
+    @rule(node=nodes, page=pages, suffix=suffixes)
+    def delete(self, node, page, suffix):
+        self.write(node, "DELETE", f"/count/{self.root}{page}{suffix}", {})
+        self.sql.execute("DELETE FROM events WHERE page = ?", (page,))
+
+    @rule(node=nodes, page=pages, suffix=suffixes, day=dates)
+    def read_one_window(self, node, page, suffix, day):
+        query = "SELECT total(amount) FROM events WHERE page = ? AND day = ?"
+        [expected] = self.sql.execute(query, (page, str(day))).fetchone()
+        response = self.cluster[node].get(f"/count/{self.root}{page}{suffix}?at={day}")
+        assert response.json()["count"] == expected
+
+    @rule(node=nodes, prefix=prefixes, period=periods, limit=st.integers(1, 4))
+    def list_in_pages(self, node, prefix, period, limit):
+        listed, start = [], {}
+        while start is not None:
+            page = self.read(node, "/counts", prefix, period, limit=limit, **start).json()
+            listed += [(self.page(name), total) for name, total in page["counts"].items()]
+            start = page["next"] and {"start": page["next"]}
+        assert sorted(listed) == self.select("page, sum(amount)", "page", prefix, period)
+
+    @rule(node=nodes, prefix=prefixes, period=periods)
+    def rank(self, node, prefix, period):
+        top = self.read(node, "/counts", prefix, period, order="value", limit=2).json()["counts"]
+        totals = [total for (total,) in self.select("sum(amount)", "page", prefix, period)]
+        assert list(top.values()) == sorted(totals, reverse=True)[:2]
+
+    @rule(node=nodes, prefix=prefixes, period=periods)
+    def add_up(self, node, prefix, period):
+        report = self.read(node, "/sum", prefix, period).json()
+        days = self.select("day, sum(amount)", "day", prefix, period)
+        assert report["total"] == sum(count for _, count in days)
+        assert report["counters"] == len(self.select("page", "page", prefix, period))
+        windows = [(start[:10], count) for start, count in report["windows"] if count]
+        assert windows == [(day, count) for day, count in days if count]
+
+    @rule(node=nodes, prefix=prefixes, period=periods)
+    def export(self, node, prefix, period):
+        text = self.read(node, "/counts", prefix, period, format="csv").text
+        _header, *rows = csv.reader(text.splitlines())
+        actual = sorted((self.page(name), start[:10], int(count)) for name, start, count in rows)
+        assert actual == self.select("page, day, sum(amount)", "page, day", prefix, period)
+
+    def write(self, node, method, path, query, **options):
+        response = self.cluster[node].request(method, path, params=query | {"acks": 3}, **options)
+        assert response.status_code == 200, response.text
+
+    def read(self, node, path, prefix, period, **query):
+        query |= {"prefix": self.root + prefix, "from": period[0], "to": period[1]}
+        return self.cluster[node].get(path, params=query)
+
+    def select(self, columns, groups, prefix, period):
+        query = f"SELECT {columns} {IN_PERIOD} GROUP BY {groups} ORDER BY {groups}"
+        return self.sql.execute(query, (prefix, *map(str, period))).fetchall()
+
+    def page(self, listed_name):
+        return listed_name.removeprefix(self.root).partition("@")[0]
+
+
+@pytest.mark.parametrize("examples", [10, pytest.param(200, marks=pytest.mark.heavy)])
+def test_reports_match_sql(noon, cluster, examples):
+    options = settings(max_examples=examples, stateful_step_count=30, deadline=None, database=None)
+    run_state_machine_as_test(lambda: Reports(cluster), settings=options)
