@@ -133,6 +133,11 @@ class Report:
             age = width.index_at(now) - self._windows.start
             self.incomplete = sum(keep < age for keep in keeps)
 
+    @property
+    def has_windows(self) -> bool:
+        """Whether the results depend on the time."""
+        return any(self._widths.values())
+
     def totals(self, start: str = "") -> Iterator[tuple[str, int]]:
         """Yield the name and total of each counter from `start` on that has data in the period."""
         for name, counter in self._pace(self._matches.items()):

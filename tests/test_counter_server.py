@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from counter.crdt.changes import Delta
+from counter.crdt.identifiers import parse_increment_id
 from counter.storage.datafile import lock_data_file
 from tests.helpers import DEADLINE_S, PROGRAM, get_problem, wait_until, write_private
 
@@ -23,9 +25,16 @@ def list_peer_states(node):
 
 
 def crash(process, observer):
-    """Kill a node, and wait until the node `observer` considers it dead."""
+    """Kill a node, and wait until it is the only one that the node `observer` considers dead."""
     process.kill()
-    wait_until(lambda: "lost" in list_peer_states(observer))
+    peers = observer.app.peers
+    wait_until(lambda: [peer.address for peer in peers.dead()] == [process.client.address])
+
+
+@pytest.fixture
+def node(start_node):
+    """A node that is quick to declare its peers dead."""
+    return start_node(peer_timeout=1.5)
 
 
 @pytest.fixture
@@ -54,17 +63,17 @@ def test_cluster_survives_a_crash_and_a_shutdown(node, start_process):
     leaving.send_signal(signal.SIGTERM)
     assert leaving.wait() == 0
     assert node.count("visits") == 4
-    wait_until(lambda: list_peer_states(node) == ["lost"])  # Only the crashed node stays listed.
+    wait_until(lambda: list_peer_states(node) == ["dead"])  # Only the crashed node stays listed.
 
 
 def test_fresh_read_fails_until_a_crashed_peer_is_forgotten(node, killable_peer):
     assert killable_peer.client.post("/increment?acks=3&timeout=60").status_code == 200
     crash(killable_peer, observer=node)
-    assert get_problem(node.get("/count?fresh=true")) == (504, "peers-lost")
+    assert get_problem(node.get("/count?fresh=true")) == (504, "peers-dead")
     assert node.get("/count?fresh=active").json()["count"] == 1
 
     peers = node.get("/peers").json()["peers"]
-    (crashed_id,) = [peer["id"] for peer in peers if peer["state"] == "lost"]
+    (crashed_id,) = [peer["id"] for peer in peers if peer["state"] == "dead"]
     assert node.post(f"/peers/{crashed_id}/forget").ok
     assert node.get("/count?fresh=true").json()["count"] == 1
     wait_until(lambda: list_peer_states(node) == ["active"])
@@ -75,6 +84,15 @@ def test_replay_does_not_count_the_ack_of_a_crashed_peer(node, killable_peer):
     assert node.post("/increment?acks=3&timeout=60", headers=headers).json()["acks"] == 3
     crash(killable_peer, observer=node)
     assert node.post("/increment?acks=3&timeout=0.1", headers=headers).json()["acks"] == 2
+
+
+def test_a_node_that_finds_a_clone_of_itself_exits_and_says_what_to_do(node, start_process):
+    process = start_process("--peers", node.address)
+    replica, sequence = parse_increment_id(process.client.post("/increment?acks=2").json()["id"])
+    from_clone = Delta(replica, sequence, sequence + 1, sequence + 1, {}, [], {})
+    wait_until(lambda: node.app.store.merge(from_clone))
+    assert process.wait() == 1
+    assert "start it again" in process.log
 
 
 def test_sighup_stops_a_node_that_has_nothing_to_reload(start_process):

@@ -37,7 +37,7 @@ CIRCUIT_OPEN_S = 2.0
 
 # A web request is waiting for each call, so fail quickly.
 CLIENT_DEFAULTS: dict[str, Any] = {
-    "timeout": 0.75,  # a node that has just started may delay a bounded increment by 0.6 s
+    "timeout": 0.75,
     "deadline": 1.0,
     "connect_deadline": 0,
     "own_writes": False,

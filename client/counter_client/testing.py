@@ -36,7 +36,9 @@ def run_node(*arguments: str) -> Iterator[str]:
         RuntimeError: The node exited, or was not listening within a minute. The message
             contains its log.
     """
-    command = [sys.executable, "-m", "counter_server", "--port", "0", *arguments]
+    command = [sys.executable, "-m", "counter_server", "--port", "0"]
+    # A new node holds requests until other nodes have had a heartbeat interval to find it.
+    command += ["--heartbeat-interval", "0.1", *arguments]
     with subprocess.Popen(command, stderr=subprocess.PIPE, encoding="utf-8") as process:
         assert process.stderr is not None
         # The node would block on a full pipe if nobody read its log.

@@ -109,7 +109,7 @@ def test_json_has_the_id(run):
     assert details["name"] == "json" and details["count"] == 1
 
 
-PEERS_LOST = response(504, {"type": "/problems/peers-lost", "detail": "b is lost"})
+PEERS_DEAD = response(504, {"type": "/problems/peers-dead", "detail": "b is dead"})
 
 # Each case is (exit status, scripted action, arguments, expected message). A case without an
 # action runs against a real node.
@@ -130,7 +130,7 @@ FAILURES = [
         ["incr", "x", "--acks", "3"],
         "counted",
     ),
-    (1, PEERS_LOST, ["get", "x", "--fresh"], "counter: b is lost"),
+    (1, PEERS_DEAD, ["get", "x", "--fresh"], "counter: b is dead"),
     (69, response(503), ["incr", "x"], "no node accepted"),
     (69, None, ["get", "x", "--servers", "127.0.0.1:1"], "--servers or COUNTER_SERVERS"),
     (75, CUT, ["incr", "x y"], "to retry safely, run: counter incr 'x y'"),
@@ -171,7 +171,7 @@ def test_status_reports_problems(run, scripted_node, monkeypatch):
         "version": "1",
         "data": {"ok": False, "lag_s": 7.1, "error": "full"},
     }
-    peers = [{"id": "b", "address": "10.0.0.2:8080", "state": "lost", "unconfirmed": None}]
+    peers = [{"id": "b", "address": "10.0.0.2:8080", "state": "dead", "unconfirmed": None}]
     view = response(200, {"self": own, "peers": peers})
     metrics = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\n"
     metrics += b"Connection: close\r\n\r\n"
@@ -247,7 +247,7 @@ def test_debug_logs_a_working_curl_command(run, monkeypatch):
 @pytest.fixture
 def unhealthy_status(scripted_node):
     """Arguments for a `status --wait` that never sees a healthy cluster."""
-    peer = {"id": "b", "address": "b", "state": "lost", "unconfirmed": None}
+    peer = {"id": "b", "address": "b", "state": "dead", "unconfirmed": None}
     view = {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": [peer]}
     return ["status", "--wait", "0.3", "--servers", str(scripted_node(response(200, view)))]
 

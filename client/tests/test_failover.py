@@ -58,7 +58,7 @@ FAILURES = {
         False,
     ),
     "`504` because peers are dead": (
-        [response(504, {"type": "/problems/peers-lost"})],
+        [response(504, {"type": "/problems/peers-dead"})],
         Refused,
         False,
     ),

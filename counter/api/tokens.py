@@ -30,7 +30,6 @@ class Needs(enum.Enum):
     """What a route requires of its callers. Each value completes "this request needs ..."."""
 
     NOTHING = "nothing"
-    PEER = "a peer"
     COUNT = "write permission, or count permission and no parameters, body or idempotency key"
     READ = "read permission for this counter"
     WRITE = "write permission for every counter that it names"

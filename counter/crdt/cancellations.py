@@ -8,7 +8,7 @@ from bisect import bisect_left, bisect_right
 from typing import NamedTuple
 
 from .changes import Cancellation
-from .containers import ExpiryQueue, HashIndex
+from .containers import ExpiryQueue, HashIndex, Interval
 from .identifiers import IncrementId
 from .windows import expiry_time
 
@@ -92,10 +92,10 @@ class CancellationLog:
             limit -= len(page[-1].batch)
         return page, self.summary.end
 
-    def expire(self, horizon: float, limit: int) -> list[Cancellation]:
+    def expire(self, deadlines: Interval, limit: int) -> list[Cancellation]:
         """Remove and return up to `limit` cancellations whose windows have all expired."""
         expired = []
-        for position in self._expiring_positions.pop_due(horizon, limit):
+        for position in self._expiring_positions.pop_due(deadlines, limit):
             index = bisect_left(self._positions, position)
             del self._positions[index]
             packed = self._packed.pop(index)

@@ -1,8 +1,9 @@
 """Data structures that stay small and fast with millions of items. None is thread-safe."""
 
-import heapq
+import math
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Hashable, Iterator
+from dataclasses import dataclass
 from itertools import chain
 from typing import AnyStr, Generic, TypeVar
 
@@ -57,28 +58,42 @@ class SortedSet(Generic[AnyStr]):
         return items[:limit]
 
 
+@dataclass(frozen=True, kw_only=True)
+class Interval:
+    """The Unix times that are later than `after`, up to and including `until`."""
+
+    after: float = -math.inf
+    until: float
+
+    def earlier_by(self, seconds: float) -> "Interval":
+        """Return the interval moved into the past."""
+        return Interval(after=self.after - seconds, until=self.until - seconds)
+
+
 class ExpiryQueue(Generic[T]):
     """A priority queue for items that mostly share a few deadlines, as time windows do."""
 
     def __init__(self) -> None:
-        self._deadlines: list[float] = []  # a heap
+        self._deadlines: list[float] = []  # sorted
         self._items: dict[float, list[T]] = {}
 
     def add(self, deadline: float, item: T) -> None:
         """Queue an item that becomes due at `deadline`."""
         if deadline not in self._items:
             self._items[deadline] = []
-            heapq.heappush(self._deadlines, deadline)
+            insort(self._deadlines, deadline)
         self._items[deadline].append(item)
 
-    def pop_due(self, now: float, limit: int) -> list[T]:
-        """Remove and return up to `limit` items whose deadline is `now` or earlier."""
+    def pop_due(self, interval: Interval, limit: int) -> list[T]:
+        """Remove and return up to `limit` items whose deadline is in an interval."""
+        deadlines = self._deadlines
+        first = bisect_right(deadlines, interval.after)
         due: list[T] = []
-        while self._deadlines and self._deadlines[0] <= now and len(due) < limit:
-            items = self._items[self._deadlines[0]]
+        while first < len(deadlines) and deadlines[first] <= interval.until and len(due) < limit:
+            items = self._items[deadlines[first]]
             due.append(items.pop())
             if not items:
-                del self._items[heapq.heappop(self._deadlines)]
+                del self._items[deadlines.pop(first)]
         return due
 
 

@@ -6,9 +6,6 @@ import os
 import signal
 import socket
 import sqlite3
-import time
-from collections.abc import Callable
-from functools import partial
 from types import ModuleType
 
 
@@ -22,11 +19,6 @@ def _import_optional(name: str) -> ModuleType | None:
 fcntl = _import_optional("fcntl")
 resource = _import_optional("resource")
 SIGHUP: signal.Signals | None = getattr(signal, "SIGHUP", None)
-
-# Monotonic seconds that, unlike time.monotonic() on Linux, include time spent suspended.
-boot_clock: Callable[[], float] = time.monotonic
-if hasattr(time, "CLOCK_BOOTTIME"):
-    boot_clock = partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 
 
 def unblock_signals(signals: tuple[int, ...]) -> None:

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from counter.api.routes import PATHS, PATHS_WITH_COUNTER
+from counter_server import PUBLIC_ROUTES
 from tests.helpers import get_problem, write_private
 
 TOKENS = """
@@ -59,14 +59,13 @@ def list_counts(node, query="", headers=OWNER):
 @pytest.mark.parametrize("headers", [{}, ACME, PAGE], ids=["anonymous", "prefix", "count"])
 def test_no_route_reveals_or_changes_a_counter_outside_the_prefix(node, headers):
     """This walks the route table, so it also covers routes that are added later."""
-    for path, routes in PATHS.items():
-        target = f"{path}/billing" if path in PATHS_WITH_COUNTER else path
-        body = {"billing": 1} if path == "/increments" else None
-        for method in routes:
-            for query in QUERIES:
-                text = node.request(method, f"{target}?{query}", json=body, headers=headers).text
-                assert "billing" not in text, (method, target, query)
-                assert str(SECRET_VALUE)[:9] not in text, (method, target, query)
+    for route in PUBLIC_ROUTES:
+        target = f"{route.path}/billing" if "NAME" in route.pattern else route.path
+        body = {"billing": 1} if route.path == "/increments" else None
+        for query in QUERIES:
+            text = node.request(route.method, f"{target}?{query}", json=body, headers=headers).text
+            assert "billing" not in text, (route.pattern, query)
+            assert str(SECRET_VALUE)[:9] not in text, (route.pattern, query)
     assert list_counts(node) == COUNTS
 
 

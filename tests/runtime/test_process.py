@@ -32,7 +32,8 @@ Server.service_actions = lambda self: threading.Event().wait()
 """
 RUN_OUT_OF_MEMORY_IN_A_WRITE = """
 import socket
-counter_server.CounterStore.increment = lambda *args, **kwargs: bytes(2**60)
+from counter.crdt.store import CounterStore
+CounterStore.increment = lambda *args, **kwargs: bytes(2**60)
 def send_a_write(self):
     with socket.create_connection(self.server_address) as client:
         client.sendall(b"POST /increment HTTP/1.0\\r\\n\\r\\n")

@@ -22,5 +22,5 @@ def trio(network):
 
 
 @pytest.fixture(autouse=True)
-def no_discovery_grace():
-    """Keep the real discovery grace period, which tests/conftest.py shortens to save time."""
+def short_discovery_period():
+    """Keep the real discovery period, which tests/conftest.py shortens to save time."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulation.mutations import MUTATIONS, find_failure
+from tests.simulation.mutations import MUTATIONS, is_detected
 from tests.simulation.schedule import Simulation
 
 NORMAL_SEEDS = range(5)
@@ -18,4 +18,4 @@ def test_every_node_shows_what_was_counted(seed):
 @pytest.mark.heavy
 @pytest.mark.parametrize("rule", MUTATIONS)
 def test_simulation_detects_the_mutation(rule):
-    assert find_failure(MUTATIONS[rule]).startswith("seed")
+    assert is_detected(MUTATIONS[rule])

@@ -145,7 +145,7 @@ def classify(status: int, content_type: str, problem: str | None) -> Outcome:
         return Outcome.NOT_SAFE
     if status == 408 or (status == 503 and content_type == "application/problem+json"):
         return Outcome.UNAVAILABLE
-    if 300 <= status < 500 or status == 507 or problem == "/problems/peers-lost":
+    if 300 <= status < 500 or status == 507 or problem == "/problems/peers-dead":
         return Outcome.REJECTED
     return Outcome.UNKNOWN
 

@@ -254,7 +254,7 @@ class Router:
             url = f"{scheme}://{member['address']}"
             if node := seeds.get(url) or known.get((url, member["id"])):
                 members.append(node)
-            elif member["address"] and member.get("state") != "lost":
+            elif member["address"] and member.get("state") != "dead":
                 members.append(Node(url, self._options, member["id"]))
         return members
 

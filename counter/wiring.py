@@ -1,0 +1,199 @@
+"""Creates a node's components and connects them. Nothing here starts a thread."""
+
+import ipaddress
+import logging
+import time
+from collections.abc import Callable, Sequence
+
+from counter import __version__
+from counter.api.context import AppContext
+from counter.api.internal import PeerGateway
+from counter.api.routes import Route, Router
+from counter.api.tokens import Tokens
+from counter.cluster.clocks import CheckedClock
+from counter.cluster.sync import Lifecycle, SyncTable
+from counter.crdt.identifiers import new_replica
+from counter.crdt.limits import Limits
+from counter.crdt.store import CounterStore
+from counter.http.server import Server
+from counter.node.expiry import expire
+from counter.node.handoff import Handoff
+from counter.node.joining import JoinProgress
+from counter.node.leaving import Drain
+from counter.node.restart import dump_members, load_members
+from counter.node.startup import Startup
+from counter.node.waiting import PeerWaits
+from counter.protocol.messages import Member, Piggyback
+from counter.protocol.rpc import Dispatcher, Handlers, Rejections, Rpc
+from counter.protocol.seeds import Seeds
+from counter.protocol.signing import Signer
+from counter.protocol.transport import Transport
+from counter.runtime import timing
+from counter.runtime.addresses import join_address, resolve
+from counter.runtime.config import Config
+from counter.runtime.credentials import Credentials
+from counter.runtime.pacing import Pacer
+from counter.runtime.prometheus import RequestMetrics
+from counter.runtime.waiters import Waiters
+from counter.storage.writer import DataWriter
+from peers import Gossip, Listener, Peer, PeerTable
+from replication import Replicator
+
+log = logging.getLogger("counter.server")
+
+
+class Cluster:
+    """The components that deal with other nodes. The simulation runs this class too."""
+
+    def __init__(
+        self,
+        config: Config,
+        own: Member,
+        store: CounterStore,
+        waiters: Waiters,
+        seeds: Seeds,
+        transport: Transport,
+        wall: timing.Clock,
+    ) -> None:
+        self._store = store
+        self._waiters = waiters
+        self.rejections = Rejections()
+        rpc = Rpc(own.id, transport, self.rejections)
+
+        # What this node knows.
+        self.lifecycle = lifecycle = Lifecycle()
+        self.peers = peers = PeerTable(own, config.peer_timeout, timing.monotonic)
+        self.sync = sync = SyncTable(store, peers, lifecycle, waiters)
+        self.clock = CheckedClock(peers, wall, timing.monotonic)
+
+        # The two protocols. Heartbeats carry what replication and the clock need to compare.
+        listener = Listener(attach=self._attach, receive=self._receive)
+        self.gossip = gossip = Gossip(config, peers, seeds, rpc, listener)
+        self.replicator = Replicator(config, store, peers, sync, rpc)
+
+        # What builds on them.
+        self.handoff = Handoff(store, rpc)
+        progress = JoinProgress(config, store, peers, seeds, sync, self.rejections)
+        self.startup = Startup(progress, self.clock, lifecycle, waiters, self._become_ready)
+        self.waits = PeerWaits(store, peers, sync, gossip, self.replicator, waiters)
+        self._drain = Drain(config, peers, sync, gossip, self.handoff)
+
+    def _attach(self, peer_id: str) -> Piggyback:
+        return Piggyback(self.sync.own_status(peer_id), round(self.clock.wall(), 3))
+
+    def _receive(self, peer: Peer, piggyback: Piggyback, asked_at: float | None) -> None:
+        self.clock.record(peer, piggyback.wall_time, asked_at)
+        self.sync.record_status(peer.id, piggyback.status, asked_at)
+        self.replicator.reconcile(peer)
+
+    def _become_ready(self) -> None:
+        self.handoff.ask_for_replica(self.peers.reachable())
+        self.lifecycle.has_caught_up = True
+        log.info("ready: peers=%d", len(self.peers.active()))
+        self.gossip.send_heartbeats(self.peers.reachable())  # joining peers may be waiting for us
+
+    def sweep(self) -> None:
+        """Check the clock, and free what is no longer needed. Call this periodically."""
+        self.clock.check()
+        self._waiters.notify()  # a peer that a request is waiting for may have died
+        self.sync.sweep()
+        self.replicator.sweep()
+        if self.lifecycle.has_caught_up:
+            expire(self._store, self.peers, self.sync, self.clock)
+
+    def leave(self) -> int:
+        """Stop counting and leave. Return the number of increments that no peer has."""
+        self.lifecycle.is_stopping = True
+        self._waiters.close()
+        self._store.stop()
+        return self._drain.run(self._store.vector())
+
+
+class Components:
+    """Everything that a node consists of. Creating it loads the data file and opens the port.
+
+    Args:
+        config: The node's options.
+        public_routes: What clients may call.
+        internal_routes: Returns what peers may call.
+
+    Raises:
+        DataFileError: The data file cannot be used.
+        OSError: The address is not available.
+        ValueError: A secret, token or certificate file cannot be used.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        public_routes: Sequence[Route],
+        internal_routes: Callable[[Cluster], Handlers],
+    ) -> None:
+        self._config = config
+        signer = Signer(secrets=(), cluster=config.cluster)
+        tokens = Tokens(config.token_file)
+        self.credentials = Credentials(config, signer.replace, tokens.read)
+        tls = self.credentials.certificates
+
+        waiters = Waiters()
+        store = _create_store(config)
+        # The whole file is loaded before the port opens, so no client sees partial counts.
+        self.writer = DataWriter(config, store, waiters) if config.data else None
+        self.server = Server(config.host, config.port, config.max_connections, tls)
+
+        own = Member(new_replica(), _choose_address(config, self.server), __version__)
+        seeds = Seeds(config.peers, own.id, resolve)
+        self.transport = Transport(signer, tls, self.server.port, seeds.server_name)
+        cluster = Cluster(config, own, store, waiters, seeds, self.transport, time.time)
+        self.cluster = cluster
+
+        self.app = AppContext(
+            config=config,
+            store=store,
+            waiters=waiters,
+            writer=self.writer,
+            tokens=tokens,
+            pacer=Pacer(lambda: store.accepted),
+            peers=cluster.peers,
+            replicator=cluster.replicator,
+            waits=cluster.waits,
+            clock=cluster.clock,
+            startup=cluster.startup,
+            traffic=self.transport.traffic,
+            connections=self.server.connections,
+            request_metrics=RequestMetrics(route.path for route in public_routes),
+        )
+        dispatcher = Dispatcher(own.id, internal_routes(cluster))
+        gateway = PeerGateway(config, signer, dispatcher, cluster.rejections, self.app.traffic)
+        self.router = Router(self.app, public_routes, gateway, self.server.host)
+
+    def load_members(self) -> None:
+        """Add the members that the previous process saved in the data file, if any."""
+        # The original of a copied file may still be running. Do not join its cluster uninvited.
+        if self.writer and not self.writer.is_copy and not self._config.runs_alone:
+            members = load_members(self.writer.loaded_metadata, self._config.peer_timeout)
+            self.app.peers.merge(members)
+
+    def save_members(self) -> None:
+        """Have the member list saved in the data file, if there is one."""
+        if self.writer:
+            self.writer.set_metadata(dump_members(self.app.peers, self._config.peer_timeout))
+
+
+def _create_store(config: Config) -> CounterStore:
+    limits = Limits(
+        max_counters=config.max_counters,
+        max_windows=config.max_windows,
+        max_tombstones=config.max_tombstones,
+        max_keys=config.max_idempotency_keys,
+    )
+    return CounterStore(limits, config.idempotency_window)
+
+
+def _choose_address(config: Config, server: Server) -> str:
+    """Return the address to advertise, or an empty string if it has to be learned later."""
+    if config.advertise:
+        return config.advertise
+    if ipaddress.ip_address(server.host).is_unspecified:
+        return ""  # the node listens on all interfaces
+    return join_address(server.host, server.port)
