@@ -25,7 +25,7 @@ def test_null_body_is_no_body(body):
 
 @pytest.mark.parametrize(
     "body",
-    ["5", "[5]", "nul", '{"amount": "5"}', '{"amount": 5.0}', '{"amount": true}', "amount=",
+    ["5", " ", "[5]", "nul", '{"amount": "5"}', '{"amount": 5.0}', '{"amount": true}', "amount=",
      "amount=5&amount=5", "amount=5&other=1", '{"amount": 5, "other": 1}', "amount=5.0", "x"],
 )  # fmt: skip
 def test_other_bodies_are_rejected(body):
