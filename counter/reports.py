@@ -189,6 +189,17 @@ class Report:
         return next(iter(self._widths.values()), None)
 
 
+def count_kinds(counters: Iterable[NamedCounter]) -> dict[str, dict[str, int]]:
+    """Return the number of `counters` of each kind, and the longest `keep` among them."""
+    keeps = defaultdict(list)
+    for _, counter in counters:
+        if isinstance(counter, Series):
+            keeps[counter.width.text].append(counter.keep)
+        else:
+            keeps[PLAIN].append(0)
+    return {kind: {"counters": len(each), "keep": max(each)} for kind, each in keeps.items()}
+
+
 def describe_series(series: Series, period: Period | None, now: float) -> dict[str, object]:
     """Return the `count` and `window` at one time and, for a longer period, all its windows."""
     width = series.width
