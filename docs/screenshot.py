@@ -1,67 +1,60 @@
 #!/usr/bin/env python3
-"""Regenerate dashboard.png from a three-node cluster after 15 minutes of traffic.
+"""Regenerate dashboard.png from a three-node cluster with invented traffic.
 
-Requires chromium, chromedriver and ports 8080 to 8082.
+Run it from the project's root as `python -m docs.screenshot`. It requires chromium and
+chromedriver, and looks best with the Inter font.
 """
 
-import math
+import contextlib
 import random
-import shutil
-import subprocess
-import sys
-import time
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
-import requests
-from selenium import webdriver
+from tests.dashboard.page import Page
+from tests.helpers import Client, run_node, start_browser, wait_until
 
-DOCS = Path(__file__).parent
-SERVER = DOCS.parent / "counter_server.py"
-PORTS = [8080, 8081, 8082]
-CHROMIUM_FLAGS = ["--headless=new", "--no-sandbox", "--hide-scrollbars"]
-VIEWPORT = {"width": 1280, "height": 640, "deviceScaleFactor": 1, "mobile": False}
-TRAFFIC_S = 15 * 60 + 10  # the chart's range plus one sampling interval
-
-# Maps the counters that one request increments to that request's relative frequency.
-BATCH_WEIGHTS = {
-    ("orders", "orders@1d:400"): 9,
-    ("views/home", "views/home@1h"): 30,
-    ("views/checkout",): 12,
-    ("sign-ups@1d",): 3,
+DAYS = 60
+LAUNCH_DAYS_AGO = 11
+LAUNCH_POST = "views/blog/announcing-offline-mode"
+DAILY_VIEWS = {
+    "views/home": 4200,
+    "views/docs/getting-started": 2600,
+    "views/pricing": 1700,
+    "views/docs/api/authentication": 1150,
+    "views/blog/how-we-cut-our-build-times": 760,
+    **{f"views/docs/guides/{number}": 600 // number for number in range(2, 80)},
 }
 
 
-def send_traffic():
-    """Increment counters on random nodes at a varying rate."""
-    started_at = time.monotonic()
-    while time.monotonic() < started_at + TRAFFIC_S:
-        (names,) = random.choices(list(BATCH_WEIGHTS), list(BATCH_WEIGHTS.values()))
-        url = f"http://localhost:{random.choice(PORTS)}/increments"
-        requests.post(url, json=dict.fromkeys(names, 1)).raise_for_status()
-        per_second = 12 + 8 * math.sin((time.monotonic() - started_at) / 90)
-        time.sleep(random.expovariate(per_second))
+def send_traffic(node: Client) -> None:
+    """Count page views with quiet weekends and one popular post, and a few other things."""
+    noise = random.Random(1)
+    for days_ago in range(DAYS):
+        day = datetime.now(timezone.utc).date() - timedelta(days=days_ago)
+        level = (0.6 if day.weekday() >= 5 else 1) * (1 - days_ago / 200)
+        views = {name: mean * level * noise.gauss(1, 0.1) for name, mean in DAILY_VIEWS.items()}
+        if days_ago <= LAUNCH_DAYS_AGO:
+            views[LAUNCH_POST] = 300 + 12_000 * 0.6 ** (LAUNCH_DAYS_AGO - days_ago)
+        batch = {f"{name}@1d:400": round(count) for name, count in views.items()}
+        node.post(f"/increments?at={day}", json=batch).raise_for_status()
+    others = ["views/total", *(f"views/{section}@1h" for section in ("home", "docs", "blog"))]
+    node.post("/increments", json=dict.fromkeys(others, 1)).raise_for_status()
 
 
-def take_screenshot():
-    options = webdriver.ChromeOptions()
-    for flag in CHROMIUM_FLAGS:
-        options.add_argument(flag)
-    service = webdriver.ChromeService(shutil.which("chromedriver"))
-    with webdriver.Chrome(options, service) as browser:
-        browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", VIEWPORT)
-        browser.get("http://localhost:8080/#orders")
-        time.sleep(5)
-        browser.save_screenshot(str(DOCS / "dashboard.png"))
+def main() -> None:
+    with contextlib.ExitStack() as stack:
+        node = stack.enter_context(run_node(cluster="example.com"))
+        for _ in range(2):
+            stack.enter_context(run_node(cluster="example.com", peers=(node.address,)))
+        wait_until(lambda: len(node.list_active_peers()) == 2)
+        send_traffic(node)
+
+        page = Page(stack.enter_context(start_browser()))
+        page.set_layout(1120, "light", height=864, scale=2)
+        page.open(node, "prefix=views/")
+        page.wait_for("#health", "3 nodes up")
+        page.browser.save_screenshot(Path(__file__).with_name("dashboard.png"))
 
 
-processes = []
-try:
-    for port in PORTS:
-        options = ["--port", str(port), "--peers", "localhost:8080", "--cluster", "shop"]
-        processes.append(subprocess.Popen([sys.executable, SERVER, *options]))
-        time.sleep(5)
-    send_traffic()
-    take_screenshot()
-finally:
-    for process in processes:
-        process.terminate()
+if __name__ == "__main__":
+    main()

@@ -1,134 +1,111 @@
-// The bar chart.
+// A bar chart that can be read by pointer, touch, keyboard and screen reader.
 
-const AXIS_WIDTH = 46;
-const AXIS_HEIGHT = 22;
+import {create, setChildren} from "dashboard/dom.js";
+import {capitalize, formatCompact, formatCount} from "dashboard/format.js";
 
-let chartBars = []; // {start, value, label, isCurrent}
-let hoveredIndex = null;
+const MAX_TICKS = 6;
+const BAR_SHARE = 0.78; // of the space for a bar; the rest is the gap
+const MAX_BAR_WIDTH = 0.08;
+const MIN_HEIGHT = 0.01; // so that a small value does not look like none
 
-function listWindowBars(windows, range) {
-  return windows.map(([start, count], index) => {
-    const isCurrent = index === windows.length - 1;
-    const label = `${formatWindowTime(start, range)} UTC: ${formatCount(count)}`;
-    return {start, value: Number(count), label: isCurrent ? `${label} so far` : label, isCurrent};
-  });
-}
+const percent = fraction => `${100 * fraction}%`;
 
-function listRateBars(samples, {barCount, stepsPerBar}) {
-  const deltas = listDeltas(samples);
-  const barSeconds = stepsPerBar * STEP_S;
-  const endSeconds = Math.floor(Date.now() / 1000 / STEP_S) * STEP_S;
-  const bars = [];
-  for (let barsAgo = barCount; barsAgo > 0; barsAgo--) {
-    const offset = deltas.length - barsAgo * stepsPerBar;
-    const barDeltas = deltas.slice(Math.max(0, offset), Math.max(0, offset + stepsPerBar));
-    const rate = sumOf(barDeltas) / barSeconds;
-    const start = (endSeconds - barsAgo * barSeconds) * 1000;
-    const time = new Date(start).toLocaleTimeString("en-GB");
-    const label = `${time}: ${barDeltas.length === 0 ? "no data" : formatRate(rate)}`;
-    bars.push({start, value: rate, label, isCurrent: false});
+export class Chart {
+  #figure;
+  #slider; // invisible; gives the chart its focus, its arrow keys and its spoken value
+  #bars = [];
+  #isPointedAt = false;
+
+  /** `figure` is the chart's markup from index.html. */
+  constructor(figure) {
+    this.#figure = figure;
+    this.#slider = figure.querySelector("input");
+    const plot = figure.querySelector(".plot");
+    plot.onpointerdown = plot.onpointermove = event => {
+      const {left, width} = plot.getBoundingClientRect();
+      this.#slider.value = Math.floor((event.clientX - left) / width * this.#bars.length);
+      this.#showReadout(true);
+    };
+    // A finger leaves as soon as it is lifted, which is when the user wants to read the value.
+    plot.onpointerleave = event => this.#showReadout(event.pointerType === "touch");
+    this.#slider.onfocus = this.#slider.oninput = () => this.#showReadout(true);
+    this.#slider.onblur = () => this.#showReadout(false);
   }
-  return bars;
-}
 
-function formatWindowTime(start, {series, barCount}) {
-  const options = {timeZone: "UTC", day: "numeric", month: "short"};
-  if (series.seconds < DAY_S) Object.assign(options, {hour: "2-digit", minute: "2-digit"});
-  if (series.seconds * barCount > 300 * DAY_S) options.year = "2-digit";
-  return new Date(start).toLocaleString("en-GB", options);
-}
+  /** Draw bars, as described in report.js. */
+  show(title, bars) {
+    this.#bars = bars;
+    this.#slider.max = bars.length - 1;
+    if (!this.#isPointedAt) this.#slider.value = this.#slider.max;
+    const values = bars.map(bar => Number(bar.value));
+    const lines = chooseGridLines(Math.min(0, ...values), Math.max(0, ...values));
+    const toY = value => (lines.at(-1) - value) / (lines.at(-1) - lines[0]);
+    const width = Math.min(BAR_SHARE / bars.length, MAX_BAR_WIDTH);
+    const levels = lines.map(value => percent(toY(value)));
 
-// Round up to an axis limit whose half is also a round number.
-function roundUp(value) {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * [1, 2, 4, 6, 10].find(factor => factor * power >= value);
-}
-
-function computeAxisLimits(bars, defaultTop) {
-  const values = bars.map(bar => bar.value);
-  const max = Math.max(0, ...values);
-  const min = Math.min(0, ...values);
-  if (max === 0 && min === 0) return {top: defaultTop, bottom: 0};
-  return {top: max > 0 ? roundUp(max) : 0, bottom: min < 0 ? -roundUp(-min) : 0};
-}
-
-function showChart() {
-  const {width, height} = byId("plot").getBoundingClientRect();
-  if (width === 0) return;
-  chartBars = chartRange.series
-    ? listWindowBars(chartWindows, chartRange)
-    : listRateBars(selectedSamples, chartRange);
-  const {top, bottom} = computeAxisLimits(chartBars, chartRange.series ? 2 : .2);
-  const plotHeight = height - AXIS_HEIGHT;
-  const barWidth = (width - AXIS_WIDTH) / Math.max(1, chartBars.length);
-  const x = index => AXIS_WIDTH + index * barWidth;
-  const y = value => plotHeight * (top - value) / (top - bottom);
-  const drawBar = ({value}, index) =>
-    `M${x(index)} ${y(0)}V${y(value)}h${barWidth > 4 ? barWidth - 1 : barWidth}V${y(0)}z`;
-  const drawBars = isCurrent =>
-    chartBars.map((bar, index) => bar.isCurrent === isCurrent ? drawBar(bar, index) : "").join("");
-  const ticks = new Set([top, bottom < 0 ? 0 : top / 2, bottom]);
-  byId("drawing").replaceChildren(
-    ...[...ticks].flatMap(value => drawTick(value, y(value), width)),
-    ...drawTimeLabels(x, height),
-    createShape("path", {class: "bars", d: drawBars(false)}),
-    createShape("path", {class: "current", d: drawBars(true)}),
-    createShape("rect", {class: "hovered", width: Math.max(2, barWidth), height: plotHeight}),
-  );
-  showHovered();
-}
-
-function drawTick(value, y, width) {
-  const unit = chartRange.series || value === 0 ? "" : "/s";
-  const text = formatCompact(value) + unit;
-  const line = createShape("line", {x1: AXIS_WIDTH, x2: width, y1: y, y2: y});
-  return [line, createShape("text", {x: AXIS_WIDTH - 6, y: y + 4, "text-anchor": "end"}, text)];
-}
-
-// Return three or four x-axis labels, depending on the width.
-function drawTimeLabels(x, height) {
-  const lastTick = x(chartBars.length) < 450 ? 2 : 3;
-  if (chartBars.length <= lastTick) return [];
-  const labels = [];
-  for (let tick = 0; tick <= lastTick; tick++) {
-    const {start} = chartBars[Math.round(tick * (chartBars.length - 1) / lastTick)];
-    const text = chartRange.series ? formatWindowTime(start, chartRange) : formatClock(start);
-    let anchor = "middle";
-    if (tick === 0) anchor = "start";
-    if (tick === lastTick) anchor = "end";
-    const position = {x: x(tick * chartBars.length / lastTick), y: height - 4};
-    labels.push(createShape("text", {...position, "text-anchor": anchor}, text));
+    const grid = levels.map(y => createShape("line", {x2: "100%", y1: y, y2: y}));
+    const rectangles = values.map((value, slot) => {
+      const height = value === 0 ? 0 : Math.max(Math.abs(toY(value) - toY(0)), MIN_HEIGHT);
+      return createShape("rect", {
+        class: bars[slot].style,
+        x: percent((slot + 0.5) / bars.length - width / 2),
+        y: percent(value > 0 ? toY(0) - height : toY(0)),
+        width: percent(width),
+        height: percent(height),
+      });
+    });
+    const scale = levels.map((top, line) => createLabel(formatCompact(lines[line]), {top}));
+    this.#find("svg").replaceChildren(...grid, ...rectangles);
+    setChildren(this.#find(".scale"), ...scale);
+    setChildren(this.#find(".ticks"), ...createTicks(bars));
+    setChildren(this.#find(".title"), title);
+    this.#showReadout(this.#isPointedAt);
   }
-  return labels;
+
+  #showReadout(isPointedAt) {
+    this.#isPointedAt = isPointedAt;
+    const slot = Number(this.#slider.value);
+    const {label, value} = this.#bars[slot];
+    const parts = label ? [`${capitalize(label)}: `, create("b", {}, formatCount(value))] : [];
+    setChildren(this.#find(".readout"), ...isPointedAt ? parts : []);
+    this.#slider.ariaValueText = label ? `${label}: ${formatCount(value)}` : "No data";
+    this.#find(".pointed")?.classList.remove("pointed");
+    if (isPointedAt) this.#figure.querySelectorAll("rect")[slot].classList.add("pointed");
+  }
+
+  #find(selector) {
+    return this.#figure.querySelector(selector);
+  }
 }
 
-function showHovered() {
-  const index = hoveredIndex ?? chartBars.length - 1;
-  const highlight = byId("drawing").querySelector(".hovered");
-  if (!chartBars[index]) return;
-  const barWidth = (byId("plot").clientWidth - AXIS_WIDTH) / chartBars.length;
-  highlight.setAttribute("x", AXIS_WIDTH + index * barWidth);
-  highlight.setAttribute("visibility", hoveredIndex === null ? "hidden" : "visible");
-  setText(byId("readout"), chartBars[index].label);
-  byId("plot").ariaValueMax = String(chartBars.length - 1);
-  byId("plot").ariaValueNow = String(index);
-  byId("plot").ariaValueText = chartBars[index].label;
+/** Return a few round integers in ascending order, which enclose `min` and `max`. */
+function chooseGridLines(min, max) {
+  const roughStep = Math.max((max - min) / 4, 1);
+  const magnitude = 10 ** Math.floor(Math.log10(roughStep));
+  const step = magnitude * [1, 2, 5, 10].find(factor => factor * magnitude >= roughStep);
+  const lowest = Math.floor(min / step);
+  const highest = Math.max(Math.ceil(max / step), lowest + 2);
+  return Array.from({length: highest - lowest + 1}, (_, line) => (lowest + line) * step);
 }
 
-function hoverBar(index) {
-  hoveredIndex = Math.max(0, Math.min(chartBars.length - 1, index));
-  showHovered();
+/** Label evenly spaced bars, starting far enough from the right edge for a label to fit. */
+function createTicks(bars) {
+  const spacing = Math.ceil(bars.length / MAX_TICKS);
+  const ticks = [];
+  for (let slot = Math.ceil(0.95 * bars.length) - 1; slot >= 0; slot -= spacing) {
+    ticks.push(createLabel(bars[slot].tick ?? "", {left: percent((slot + 0.5) / bars.length)}));
+  }
+  return ticks;
 }
 
-function handleChartPointer(event) {
-  const {left, width} = byId("plot").getBoundingClientRect();
-  const fraction = (event.clientX - left - AXIS_WIDTH) / (width - AXIS_WIDTH);
-  hoverBar(Math.floor(fraction * chartBars.length));
+function createLabel(text, position) {
+  const label = create("span", {}, text);
+  Object.assign(label.style, position);
+  return label;
 }
 
-function handleChartKey(event) {
-  const step = {ArrowLeft: -1, ArrowRight: 1}[event.key];
-  if (!step) return;
-  event.preventDefault();
-  hoverBar((hoveredIndex ?? chartBars.length - 1) + step);
+function createShape(tag, attributes) {
+  const shape = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) shape.setAttribute(name, value);
+  return shape;
 }

@@ -1,0 +1,28 @@
+"""Fixtures for the browser tests."""
+
+import pytest
+
+from tests.helpers import run_program
+
+
+@pytest.fixture(scope="session")
+def axe(tmp_path_factory):
+    """The source code of axe-core, the accessibility checker."""
+    folder = tmp_path_factory.mktemp("axe")
+    run_program("npm", "install", "--no-audit", "--prefix", folder, "axe-core@4")
+    return (folder / "node_modules/axe-core/axe.min.js").read_text("utf-8")
+
+
+@pytest.fixture
+def page(browser, tmp_path):
+    """A desktop browser that downloads to `tmp_path`. The test fails if a script does."""
+    from tests.dashboard.page import Page  # needs Selenium, which is optional
+
+    page = Page(browser)
+    page.set_layout(1280, "light")
+    downloads = {"behavior": "allow", "downloadPath": str(tmp_path)}
+    browser.execute_cdp_cmd("Browser.setDownloadBehavior", downloads)
+    yield page
+    console_errors = page.list_errors()
+    browser.get("about:blank")
+    assert console_errors == []

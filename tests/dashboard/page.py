@@ -1,0 +1,108 @@
+"""Drives the dashboard in Chromium, through Selenium."""
+
+from selenium import webdriver
+from selenium.common.exceptions import StaleElementReferenceException
+from selenium.webdriver import Keys
+
+from tests.helpers import wait_until
+
+CSS = "css selector"
+LAYOUTS = [(390, "light"), (390, "dark"), (1280, "dark"), (1280, "light")]
+
+RUN_AXE = """
+const done = arguments[0];
+const describe = ({id, nodes}) => nodes.map(node => `${id}: ${node.html} ${node.failureSummary}`);
+axe.run({resultTypes: ["violations"]}).then(({violations}) => done(violations.flatMap(describe)));
+"""
+FIND_CLIPPED_TEXT = """
+return [...document.querySelectorAll("body *")].filter(element => {
+  const {left, right} = element.getBoundingClientRect();
+  const isOutside = left < 0 || right > document.documentElement.clientWidth;
+  const isCut = element.matches(".name, #total") && element.scrollWidth > element.clientWidth;
+  return element.checkVisibility() && (isOutside || isCut);
+}).map(element => element.outerHTML);
+"""
+
+
+class Page:
+    """The dashboard in a browser. Methods that take a CSS selector wait for a match."""
+
+    def __init__(self, browser):
+        self.browser = browser
+
+    def open(self, node, fragment=""):
+        self.open_url(f"{node.url}/#{fragment}")
+
+    def open_url(self, url):
+        self.browser.get("about:blank")  # changing only the fragment would not reload
+        self.browser.get(url)
+        wait_until(lambda: self.read_all("#total, #message, #sign-in"))
+
+    def find(self, selector):
+        return wait_until(lambda: self.browser.find_elements(CSS, selector))[0]
+
+    def read_all(self, selector):
+        """Return the text of each visible match, with its white space normalized."""
+        script = """return [...document.querySelectorAll(arguments[0])]
+            .filter(element => element.checkVisibility({visibilityProperty: true}))
+            .map(element => element.innerText)"""
+        return [" ".join(text.split()) for text in self.browser.execute_script(script, selector)]
+
+    def read(self, selector):
+        return wait_until(lambda: self.read_all(selector))[0]
+
+    def read_rows(self):
+        """Return the ranked list as "NAME VALUE", from the top."""
+        cells = self.read_all(".line .name, .line .value")
+        return [" ".join(pair) for pair in zip(cells[::2], cells[1::2], strict=True)]
+
+    def read_bars(self, parent="#summary"):
+        """Return the labels of a chart's bars, as its arrow keys reveal them."""
+        slider = self.find(f"{parent} .plot input")
+        labels = []
+        for key in [Keys.HOME] + [Keys.RIGHT] * int(slider.get_property("max")):
+            slider.send_keys(key)
+            labels.append(self.read(f"{parent} .readout"))
+        return labels
+
+    def wait_for(self, selector, text):
+        wait_until(lambda: any(text in each for each in self.read_all(selector)))
+
+    def wait_for_total(self, total):
+        wait_until(lambda: self.read_all("#total") == [f"{total:,}"])
+
+    def click(self, selector, text=""):
+        """Click the first visible match that contains `text`."""
+
+        def try_to_click():
+            try:
+                for element in self.browser.find_elements(CSS, selector):
+                    if element.is_displayed() and text in element.text:
+                        element.click()
+                        return True
+            except StaleElementReferenceException:
+                return False
+
+        wait_until(try_to_click)
+
+    def hover(self, selector):
+        webdriver.ActionChains(self.browser).move_to_element(self.find(selector)).perform()
+
+    def set_layout(self, width, scheme, height=900, scale=1):
+        size = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+        features = [{"name": "prefers-color-scheme", "value": scheme}]
+        self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+
+    def check_layouts(self, axe_source):
+        """Check for accessibility problems and clipped text, on a phone and on a desktop."""
+        self.browser.execute_script(axe_source)
+        for width, scheme in LAYOUTS:
+            self.set_layout(width, scheme)
+            assert self.browser.execute_async_script(RUN_AXE) == [], (width, scheme)
+            assert self.browser.execute_script(FIND_CLIPPED_TEXT) == [], (width, scheme)
+
+    def list_errors(self):
+        """Return console errors other than failed requests."""
+        messages = [entry["message"] for entry in self.browser.get_log("browser")]
+        return [message for message in messages if "Failed to load resource" not in message]
