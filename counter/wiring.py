@@ -13,8 +13,6 @@ from counter.api.tokens import Tokens
 from counter.cluster.clocks import CheckedClock
 from counter.cluster.sync import Lifecycle, SyncTable
 from counter.crdt.identifiers import new_replica
-from counter.crdt.limits import Limits
-from counter.crdt.store import CounterStore
 from counter.http.server import Server
 from counter.node.expiry import expire
 from counter.node.handoff import Handoff
@@ -36,6 +34,8 @@ from counter.runtime.pacing import Pacer
 from counter.runtime.prometheus import RequestMetrics
 from counter.runtime.waiters import Waiters
 from counter.storage.writer import DataWriter
+from counter.store import CounterStore
+from counter.store.limits import Limits
 from peers import Gossip, Listener, Peer, PeerTable
 from replication import Replicator
 

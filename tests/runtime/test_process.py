@@ -32,7 +32,7 @@ Server.service_actions = lambda self: threading.Event().wait()
 """
 RUN_OUT_OF_MEMORY_IN_A_WRITE = """
 import socket
-from counter.crdt.store import CounterStore
+from counter.store import CounterStore
 CounterStore.increment = lambda *args, **kwargs: bytes(2**60)
 def send_a_write(self):
     with socket.create_connection(self.server_address) as client:

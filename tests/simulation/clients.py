@@ -19,9 +19,9 @@ from counter.crdt.identifiers import (
     Replica,
     SessionKey,
 )
-from counter.crdt.limits import Bounds
-from counter.crdt.store import MAX_CLOCK_SKEW_S, NO_OPTIONS, WriteOptions
 from counter.crdt.windows import expiry_time, parse_series, resolve_name, without_keep
+from counter.store.store import MAX_CLOCK_SKEW_S
+from counter.store.writes import NO_OPTIONS, Bounds, WriteOptions
 from tests.simulation import internals
 from tests.simulation.network import Network, Node
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from itertools import chain
 
-from .windows import canonical_name, resolve_name
+from counter.crdt.windows import canonical_name, resolve_name
 
 ANY_COUNTER = ""  # subscribes to every change; no counter can have an empty name
 

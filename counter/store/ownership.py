@@ -6,9 +6,9 @@ releases its replica to a peer, which keeps it as a *spare* for the next node th
 
 from collections.abc import Callable
 
-from .changes import VersionVector
-from .errors import Stopped
-from .identifiers import MAX_SEQUENCE, Replica
+from counter.crdt.changes import VersionVector
+from counter.crdt.errors import Stopped
+from counter.crdt.identifiers import MAX_SEQUENCE, Replica
 
 
 class Ownership:
