@@ -1,0 +1,95 @@
+"""Follows each guide in a shell, as a reader would, except that the nodes get free ports.
+
+Every command must succeed. One that is shown with a `$` prompt must also print what the guide
+shows, apart from dates, versions and alignment.
+"""
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from tests.helpers import PROGRAM
+from tests.test_docs import GUIDES, ROOT, find_commands
+
+pytestmark = pytest.mark.heavy
+
+DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083"]
+CODE_BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+DATE_OR_VERSION = re.compile(r"\d{4}-\d\d-\d\d|\b\d+\.\d+\.\d+(?=\s)")
+
+
+def find_free_ports(count):
+    with contextlib.ExitStack() as stack:
+        servers = [
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
+        ]
+        return [str(server.getsockname()[1]) for server in servers]
+
+
+def find_steps(text):
+    """Return (command, output) for each step. The output is None if the guide shows none."""
+    steps = []
+    for block in CODE_BLOCK.finditer(text):
+        if block[1] == "python":
+            steps.append((f"python - <<'END'\n{block[2]}END", None))
+        else:
+            steps += [(command, output or None) for command, output in find_commands(block[0])]
+    return steps
+
+
+def normalize(output):
+    return [line.split() for line in DATE_OR_VERSION.sub("*", output).splitlines()]
+
+
+def run_in_one_shell(commands, folder, servers):
+    """Return each command's output, and kill the nodes that the commands leave running."""
+    for name, arguments in {"python": "", "counter": "-m counter_client"}.items():
+        (folder / name).write_text(f'#!/bin/sh\nexec {sys.executable} {arguments} "$@"')
+        (folder / name).chmod(0o755)
+    (folder / PROGRAM.name).symlink_to(PROGRAM)
+    environment = os.environ | {
+        "PATH": f"{folder}:{os.environ['PATH']}",
+        "PYTHONPATH": str(ROOT / "client"),
+        "COUNTER_SERVERS": servers,
+    }
+    script = "".join(f"exec > {index}.out\n{command}\n" for index, command in enumerate(commands))
+    with subprocess.Popen(
+        ["bash", "-exc", script], cwd=folder, env=environment, start_new_session=True
+    ) as shell:
+        try:
+            assert shell.wait() == 0
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+    return [(folder / f"{index}.out").read_text() for index in range(len(commands))]
+
+
+def follow(guide, ports, folder):
+    # `counter status` sorts the nodes by address.
+    real_ports = dict(zip(DOCUMENTED_PORTS, sorted(ports), strict=False))
+    text = re.sub(r"\b808\d\b", lambda match: real_ports[match[0]], guide.read_text())
+    steps = find_steps(text)
+    assert steps[-1][1], "the guide does not end in a check"
+    commands = [command for command, _ in steps]
+    outputs = run_in_one_shell(commands, folder, f"http://127.0.0.1:{real_ports['8080']}")
+    for (command, shown), printed in zip(steps, outputs, strict=True):
+        if shown is None:
+            assert '"title": ' not in printed, command  # Every error response has this field.
+        else:
+            assert normalize(printed) == normalize(shown), command
+
+
+@pytest.mark.parametrize("name", ["page-views", "metering", "rate-limits", "cluster"])
+def test_guide_works_from_start_to_finish(name, tmp_path):
+    follow(GUIDES / f"{name}.md", find_free_ports(len(DOCUMENTED_PORTS)), tmp_path)
+
+
+def test_troubleshooting_guide_shows_a_healthy_cluster(cluster, tmp_path):
+    ports = [node.address.rpartition(":")[2] for node in cluster]
+    follow(GUIDES / "troubleshooting.md", ports, tmp_path)
