@@ -1,65 +1,69 @@
-"""Compare the Python client with redis-py, using one thread and one server each.
+"""Compares the Python client with redis-py, using one thread and one server each."""
 
-    apt install redis-server
-    pip install -e '.[benchmarks]' ./client
-    python benchmarks/clients.py
-
-The CPU column measures only the client process.
-"""
-
+import itertools
+import sys
 import time
 from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
 
 from counter_client import Counters
-from processes import HOST, Server, run_cluster
+from loads import (
+    BATCH_SIZE,
+    NAMES,
+    ROUND_S,
+    WINDOWED_NAME,
+    Result,
+    Table,
+    alternate,
+    percentile,
+    redis_server,
+)
+from processes import HOST, run_cluster
 from redis import Redis
-from tabulate import tabulate
-
-DURATION_S = 2.0
-BATCH = {f"name{number}": 1 for number in range(100)}
 
 
-def measure(call: Callable[[], object], increments_per_call: int = 1) -> tuple[int, float]:
-    """Return increments per second, and microseconds of CPU time per increment."""
-    call()  # opens the connection
-    deadline = time.perf_counter() + DURATION_S
-    cpu_before = time.process_time()
-    increments = 0
-    while time.perf_counter() < deadline:
-        call()
-        increments += increments_per_call
-    cpu_us = (time.process_time() - cpu_before) * 1e6
-    return round(increments / DURATION_S), cpu_us / increments
-
-
-def send_pipeline(redis: Redis) -> None:
-    with redis.pipeline(transaction=False) as pipeline:
-        for name in BATCH:
-            pipeline.incr(name)
-        pipeline.execute()
-
-
-def main() -> None:
+def measure(rounds: int) -> Table:
+    """Return the throughput and latency of each way to increment."""
+    names = itertools.cycle([WINDOWED_NAME % number for number in range(NAMES)])
     with (
         run_cluster(1) as [node],
-        Server(["redis-server", "--bind", HOST, "--save", ""]) as redis_server,
-        Redis(HOST, redis_server.port) as redis,
+        redis_server() as server,
+        Redis(HOST, server.port) as redis,
         Counters(node.url) as counters,
-        counters.buffer() as buffer,
     ):
-        results = {
-            "`increment()`": measure(counters.increment),
-            '`increment(key="")`': measure(lambda: counters.increment(key="")),
-            "redis-py `incr()`": measure(lambda: redis.incr("default")),
-            "`increment_many()` of 100": measure(lambda: counters.increment_many(BATCH), 100),
-            "redis-py pipeline of 100": measure(lambda: send_pipeline(redis), 100),
-            "`buffer.add()`": measure(lambda: buffer.add("views")),
-            "`buffer.add()`, windowed": measure(lambda: buffer.add("views@1d")),
+
+        def send_batch() -> None:
+            counters.increment_many(dict.fromkeys(itertools.islice(names, BATCH_SIZE), 1))
+
+        def send_pipeline() -> None:
+            with redis.pipeline(transaction=False) as pipeline:
+                for name in itertools.islice(names, BATCH_SIZE):
+                    pipeline.incr(name)
+                pipeline.execute()
+
+        def fill_buffer() -> Result:
+            with counters.buffer() as buffer:  # so that no flush is left for the next contender
+                return repeat(lambda: buffer.add(next(names)))
+
+        contenders = {
+            "`increment()`": partial(repeat, lambda: counters.increment(next(names))),
+            "redis-py `incr()`": partial(repeat, lambda: redis.incr(next(names))),
+            f"`increment_many()` of {BATCH_SIZE}": partial(repeat, send_batch, BATCH_SIZE),
+            f"redis-py pipeline of {BATCH_SIZE}": partial(repeat, send_pipeline, BATCH_SIZE),
+            "`buffer.add()`": fill_buffer,
         }
-    rows = [(call, *result) for call, result in results.items()]
-    headers = ["Call", "Increments/s", "CPU per increment (µs)"]
-    print(tabulate(rows, headers, tablefmt="pipe", intfmt=",", floatfmt=".1f"))
+        results = alternate(contenders, rounds)
+    return {call: {"1 thread": result} for call, result in results.items()}
 
 
-if __name__ == "__main__":
-    main()
+def repeat(call: Callable[[], object], increments_per_call: int = 1) -> Result:
+    """Make a call as often as possible for one round."""
+    latencies = []
+    deadline = time.perf_counter() + ROUND_S
+    while (started_at := time.perf_counter()) < deadline:
+        call()
+        latencies.append(time.perf_counter() - started_at)
+    return Result(len(latencies) * increments_per_call / ROUND_S, percentile(latencies, 99) * 1000)

@@ -1,33 +1,27 @@
-"""Time reports beside SQLite, and measure what they cost increments. Takes about two minutes.
+"""Times reports beside SQLite, and measures what they cost increments."""
 
-    apt install wrk
-    pip install -e '.[benchmarks]'
-    python benchmarks/reports.py
-
-Keep the machine otherwise idle.
-"""
-
-import argparse
 import csv
 import io
 import random
-import secrets
 import sqlite3
 import statistics
-import subprocess
 import threading
 import timeit
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 
 import requests
-from processes import ROOT, Server, run_cluster
-from tabulate import tabulate
-from tqdm import tqdm
+from loads import WINDOWED_NAME, Result, Table, alternate, write, wrk
+from memory import recent_days
+from processes import Server, run_cluster
 
-BATCH_SIZE = 1000
+COUNTERS = 5000
+DAYS = 400
 CLIENTS = 8
-HEADERS = ["report", "node, ms", "SQLite, ms", "increments/s", "of unloaded", "p99, ms"]
+ROUND_S = 3  # a round should span more than the start of a report
+OTHER_NAME = "clicks/blog/some-post-%d@1d:400"  # increments leave the reported rows unchanged
 
 # Each report as a request and as SQL.
 REPORTS = {
@@ -36,98 +30,83 @@ REPORTS = {
         "SELECT name, sum(count) AS total FROM views WHERE day > date('now', '-30 days')"
         " GROUP BY name ORDER BY total DESC LIMIT 10",
     ),
-    "30-day sum": (
-        "/sum?prefix=views/&last=30",
-        "SELECT day, sum(count) FROM views WHERE day > date('now', '-30 days') GROUP BY day",
-    ),
     "400-day sum": (
         "/sum?prefix=views/&last=400",
         "SELECT day, sum(count) FROM views GROUP BY day",
     ),
-    "full CSV": ("/counts?prefix=views/&format=csv", "SELECT * FROM views ORDER BY name, day"),
+    "Full CSV": ("/counts?prefix=views/&format=csv", "SELECT * FROM views ORDER BY name, day"),
 }
 
 
-def load(node: Server, database: sqlite3.Connection, counters: int, days: int) -> None:
+def measure(rounds: int) -> Table:
+    """Return a row for each report, after one for increments alone."""
+    with run_cluster(1) as [node], closing(sqlite3.connect(":memory:")) as database:
+        fill(node, database)
+        contenders = {"None": partial(send_increments, node)}
+        table: Table = {"None": {"Node (ms)": "", "SQLite (ms)": ""}}
+        for name, (path, query) in REPORTS.items():
+            contenders[name] = partial(send_increments_during_report, node, path)
+            table[name] = {
+                "Node (ms)": median_ms(partial(download, node, path, threading.Event()), rounds),
+                "SQLite (ms)": median_ms(partial(export, database, query), rounds),
+            }
+        results = alternate(contenders, rounds)
+    for name, result in results.items():
+        table[name][f"Increments, {CLIENTS} clients"] = result
+        table[name]["Throughput kept"] = f"{result.per_second / results['None'].per_second:.0%}"
+    return table
+
+
+def fill(node: Server, database: sqlite3.Connection) -> None:
     """Write the same random counts to a node and to an indexed table."""
     database.execute(
         "CREATE TABLE views (name, day, count, PRIMARY KEY (name, day)) WITHOUT ROWID"
     )
-    names = [f"views/blog/post-{number}@1d:400" for number in range(counters)]
-    today = datetime.now(timezone.utc).date()
-    for age in tqdm(range(days - 1, -1, -1), desc="loading", disable=None):
-        day = str(today - timedelta(age))
-        for first in range(0, counters, BATCH_SIZE):
-            batch = {name: random.randint(1, 1000) for name in names[first : first + BATCH_SIZE]}
-            requests.post(f"{node.url}/increments?at={day}", json=batch).raise_for_status()
-            rows = [(name, day, count) for name, count in batch.items()]
-            database.executemany("INSERT INTO views VALUES (?, ?, ?)", rows)
+    for day in recent_days(DAYS):
+        amounts = {WINDOWED_NAME % number: random.randint(1, 1000) for number in range(COUNTERS)}
+        write(node, amounts, at=day)
+        rows = [(name, str(day), count) for name, count in amounts.items()]
+        database.executemany("INSERT INTO views VALUES (?, ?, ?)", rows)
     database.execute("CREATE INDEX by_day ON views (day, count)")
     database.execute("ANALYZE")
 
 
-def median_ms(function: Callable[[], object]) -> float:
-    """Return the median duration of three calls."""
-    return 1000 * statistics.median(timeit.repeat(function, number=1, repeat=3))
+def median_ms(function: Callable[[], object], rounds: int) -> int:
+    """Return the median duration of `rounds` calls."""
+    return round(1000 * statistics.median(timeit.repeat(function, number=1, repeat=rounds)))
 
 
-def measure_increments(node: Server, seconds: int) -> tuple[float, float]:
-    """Return single increments per second, and their p99 latency in milliseconds."""
-    command = ["wrk", "-t1", f"-c{CLIENTS}", f"-d{seconds}", "-s", "benchmarks/requests.lua"]
-    command += [f"{node.url}/", "--", "plain", secrets.token_hex(12)]
-    output = subprocess.check_output(command, cwd=ROOT, text=True)
-    count, duration_us, p99_us, errors = map(float, output.partition("RESULT")[2].split())
-    if errors:
-        raise RuntimeError(f"requests failed:\n{output}")
-    return count / duration_us * 1e6, p99_us / 1000
+def export(database: sqlite3.Connection, query: str) -> None:
+    """Run a query and format its rows, as a node must."""
+    csv.writer(io.StringIO()).writerows(database.execute(query))
 
 
-def measure_report(
-    node: Server, database: sqlite3.Connection, path: str, query: str, seconds: int
-) -> list[float]:
-    """Return the figures for one row of the table."""
+def download(node: Server, path: str, cancelled: threading.Event) -> None:
+    """Read a report to its end, or until `cancelled` is set."""
+    with requests.get(node.url + path, stream=True) as response:
+        response.raise_for_status()
+        for _ in response.iter_content(chunk_size=None):
+            if cancelled.is_set():
+                return
+
+
+def send_increments(node: Server) -> Result:
+    """Send single increments for one round."""
+    return wrk(node, CLIENTS, pattern=OTHER_NAME, seconds=ROUND_S)
+
+
+def send_increments_during_report(node: Server, path: str) -> Result:
+    """Send single increments for one round, while another client repeats a report."""
     done = threading.Event()
-
-    def request() -> None:
-        with requests.get(node.url + path, stream=True) as response:
-            response.raise_for_status()
-            for _ in response.iter_content(chunk_size=None):
-                if done.is_set():
-                    return
 
     def repeat() -> None:
         while not done.is_set():
-            request()
+            download(node, path, done)
 
-    node_ms = median_ms(request)
-    sqlite_ms = median_ms(lambda: csv.writer(io.StringIO()).writerows(database.execute(query)))
-    unloaded, _ = measure_increments(node, seconds)
-    reader = threading.Thread(target=repeat)
-    reader.start()
-    try:
-        per_second, p99_ms = measure_increments(node, seconds)
-    finally:
-        done.set()
-        reader.join()
-    return [node_ms, sqlite_ms, per_second, per_second / unloaded, p99_ms]
-
-
-def main() -> None:
-    """Print one row per report, after one for increments alone."""
-    parser = argparse.ArgumentParser(description="Time reports beside SQLite.")
-    parser.add_argument("--counters", type=int, default=5000)
-    parser.add_argument("--days", type=int, default=400)
-    parser.add_argument("--seconds", type=int, default=5, help="per measurement of increments")
-    options = parser.parse_args()
-    database = sqlite3.connect(":memory:")
-    with run_cluster(1) as [node]:
-        load(node, database, options.counters, options.days)
-        per_second, p99_ms = measure_increments(node, options.seconds)
-        rows: list[list[object]] = [["none", None, None, per_second, 1.0, p99_ms]]
-        for name, (path, query) in REPORTS.items():
-            rows.append([name, *measure_report(node, database, path, query, options.seconds)])
-    print(tabulate(rows, HEADERS, "github", floatfmt=("", ",.0f", ",.0f", ",.0f", ".0%", ".1f")))
-
-
-if __name__ == "__main__":
-    main()
+    with ThreadPoolExecutor() as pool:
+        reader = pool.submit(repeat)
+        try:
+            return send_increments(node)
+        finally:
+            done.set()
+            reader.result()

@@ -1,0 +1,174 @@
+"""Run the benchmarks, and rewrite the figures in docs/performance.md and README.md.
+
+    apt install wrk redis-server
+    pip install -e '.[test,benchmarks]'
+    python benchmarks/run.py
+
+Takes about five minutes. Servers and load generators share this machine, so keep it otherwise
+idle. Each table replaces the one that has the same title in its first cell.
+"""
+
+import argparse
+import os
+import platform
+import re
+import shutil
+import sqlite3
+import subprocess
+from collections.abc import Callable
+from datetime import date
+from functools import partial
+from pathlib import Path
+
+import clients
+import clusters
+import memory
+import reports
+import servers
+from loads import BATCH_SIZE, NAMES, Result, Table
+from matplotlib.figure import Figure
+from processes import ROOT
+from tabulate import tabulate
+
+PAGE = ROOT / "docs/performance.md"
+CHART = ROOT / "docs/performance.png"
+README = ROOT / "README.md"
+
+# The titles of the tables that the chart or the README draws on.
+SINGLE = "Single increments"
+BATCHES = f"Batches of {BATCH_SIZE}"
+WAITING = "Writes that wait"
+QUIET = "Three nodes"
+REPORTS = f"Report on {reports.COUNTERS:,} counters of {reports.DAYS} days"
+MEMORY = "Storage"
+SUMMARY = "Measurement"
+
+
+def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
+    """Return the function that measures each table, by title."""
+    return {
+        "Setup": partial(describe_setup, rounds),
+        SINGLE: partial(servers.single_increments, rounds),
+        BATCHES: partial(servers.batches, rounds),
+        "Idempotency key": partial(servers.deduplication, rounds),
+        WAITING: partial(servers.waiting_writes, rounds),
+        QUIET: servers.quiet_cluster,
+        REPORTS: partial(reports.measure, rounds),
+        MEMORY: memory.measure,
+        "Call": partial(clients.measure, rounds),
+    }
+
+
+def describe_setup(rounds: int) -> Table:
+    """Return what a reader needs to know to repeat this run."""
+    redis = subprocess.check_output(["redis-cli", "--version"], text=True).split()[1]
+    versions = (
+        f"Python {platform.python_version()}, Redis {redis}, SQLite {sqlite3.sqlite_version}"
+    )
+    return {
+        "Machine": {"Value": f"{platform.machine()}, {os.cpu_count()} cores"},
+        "Software": {"Value": versions},
+        "Distinct names, unless stated": {"Value": NAMES},
+        "Rounds": {"Value": rounds},
+        "Date": {"Value": str(date.today())},
+    }
+
+
+def summarize(tables: dict[str, Table]) -> Table:
+    """Return the README's table."""
+    single = tables[SINGLE]["counter-server"]["8 clients"]
+    batched = tables[BATCHES][f"counter-server, {NAMES:,} windowed names"]["8 clients"]
+    lag = tables[QUIET]["Replication lag, p50 (ms)"]["Result"]
+    top_ten = tables[REPORTS]["30-day top ten"]["Node (ms)"]
+    window = tables[MEMORY]["counter-server, three writers"]["Bytes per window"]
+    return {
+        f"Increments, {NAMES:,} daily counters": {"Result": single},
+        f"In batches of {BATCH_SIZE}": {"Result": batched},
+        "Median replication lag (ms)": {"Result": lag},
+        f"30-day top ten of {reports.COUNTERS:,} (ms)": {"Result": top_ten},
+        "Bytes per window, three writers": {"Result": window},
+    }
+
+
+def format_cell(value: Result | float | str) -> str:
+    """Return a cell's text. Fractions are rounded to two significant digits."""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, Result):
+        return f"{format_cell(value.per_second)}/s (p99 {format_cell(value.p99_ms)} ms)"
+    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
+
+
+def find_table(path: Path, title: str) -> str:
+    """Return the Markdown table with `title` in its first cell, or exit if there is none."""
+    match = re.search(rf"^\| {re.escape(title)} +\|.*(\n\|.*)+", path.read_text(), re.MULTILINE)
+    if not match:
+        raise SystemExit(f"{path} has no table whose first cell is {title!r}")
+    return match[0]
+
+
+def publish(path: Path, title: str, table: Table) -> None:
+    """Print a table, and replace its previous version in a Markdown file."""
+    columns = list(next(iter(table.values())))
+    rows = [[label, *map(format_cell, cells.values())] for label, cells in table.items()]
+    alignment = ["left"] + ["right"] * len(columns)
+    text = tabulate(rows, [title, *columns], "pipe", colalign=alignment, disable_numparse=True)
+    print(text, end="\n\n", flush=True)
+    path.write_text(path.read_text().replace(find_table(path, title), text))
+
+
+def draw_chart(tables: dict[str, Table]) -> None:
+    """Draw the throughput in each table's last column, which has the most clients."""
+    figure = Figure(figsize=(9, 2 * len(tables)), layout="constrained")
+    panels = figure.subplots(len(tables), height_ratios=[len(table) for table in tables.values()])
+    for axes, (title, table) in zip(panels, tables.items(), strict=True):
+        *_, column = next(iter(table.values()))
+        rates = [cells[column].per_second for cells in table.values()]
+        colors = ["tab:blue" if name.startswith("counter-server") else "silver" for name in table]
+        axes.bar_label(axes.barh(list(table), rates, color=colors), fmt="{:,.0f}", padding=4)
+        axes.set_title(f"{title} (increments/s, {column})", loc="left", fontsize=11)
+        axes.set(xticks=[], xmargin=0.15)
+        axes.invert_yaxis()
+        axes.spines[["top", "right", "bottom"]].set_visible(False)
+    figure.savefig(CHART, dpi=110)
+
+
+def measure_servers(rounds: int) -> None:
+    """Run the benchmarks, publishing each table as soon as it is complete."""
+    benchmarks = list_benchmarks(rounds)
+
+    # Fail now rather than after minutes of measuring.
+    for program in ("wrk", "redis-server", "redis-benchmark", "redis-cli"):
+        if not shutil.which(program):
+            raise SystemExit(f"{program} is not installed")
+    for title in benchmarks:
+        find_table(PAGE, title)
+    find_table(README, SUMMARY)
+
+    tables = {}
+    for title, measure in benchmarks.items():
+        tables[title] = measure()
+        publish(PAGE, title, tables[title])
+    publish(README, SUMMARY, summarize(tables))
+    draw_chart({title: tables[title] for title in (SINGLE, BATCHES, WAITING)})
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per figure (default: 3)")
+    parser.add_argument(
+        "--clusters",
+        action="store_true",
+        help="only simulate large clusters, which is slow but needs no idle machine",
+    )
+    options = parser.parse_args()
+    if options.clusters:
+        publish(PAGE, "Cluster", clusters.measure())
+    else:
+        measure_servers(options.rounds)
+
+
+if __name__ == "__main__":
+    main()
