@@ -112,6 +112,8 @@ class Reports(RuleBasedStateMachine):
         return listed_name.removeprefix(self.root).partition("@")[0]
 
 
+# The nodes use the random module in their own threads, which Hypothesis blames on a strategy.
+@pytest.mark.filterwarnings("ignore:Do not use the `random` module")
 @pytest.mark.parametrize("examples", [10, pytest.param(200, marks=pytest.mark.heavy)])
 def test_reports_match_sql(noon, cluster, examples):
     options = settings(max_examples=examples, stateful_step_count=30, deadline=None, database=None)
