@@ -5,7 +5,8 @@
 
 Three nodes with default options and data files serve the documented recipes while they are
 killed and restarted. The output folder receives samples.csv as the run progresses, the logs,
-and finally soak.png. The exit status is 1 if any check fails.
+and finally soak.png. A call or restart that fails is logged in client.log, and the run goes on.
+The exit status is 1 if a count is wrong, memory grows, or anything failed.
 """
 
 import argparse
@@ -26,8 +27,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import astuple, dataclass, fields
 from pathlib import Path
 from statistics import mean
+from typing import Any
 
-from counter_client import CounterError, Counters, OutOfBounds, new_key
+from counter_client import CounterError, Counters, MayHaveCounted, NotSafeYet, OutOfBounds, new_key
 from matplotlib.figure import Figure
 from processes import Server, run_cluster, synchronize
 from tqdm import tqdm
@@ -36,8 +38,10 @@ PAGES = [f"views/blog/{number}/@1d:400" for number in range(2000)]
 # Page popularity follows Zipf's law.
 CUMULATIVE_WEIGHTS = list(itertools.accumulate(1 / rank for rank in range(1, len(PAGES) + 1)))
 VIEWS_PER_SECOND = 500
-ORDER_THREADS = 8
-MIN_PAUSE_S = 0.02  # lets inject_faults() take orders_lock even while orders are catching up
+WEBHOOKS_PER_SECOND = 10
+CARTS = 200  # names are reused, because each deleted name leaves a tombstone by design
+REPORT_INTERVAL_S = 5
+MIN_PAUSE_S = 0.02  # lets inject_faults() take kill_lock even while a recipe is catching up
 SAMPLE_INTERVAL_S = 10
 FAULT_INTERVAL_S = 300
 MAX_MEMORY_GROWTH = 0.10
@@ -57,31 +61,63 @@ class Workload:
     """Client traffic modeled on the documented recipes, each doing a second's work per call."""
 
     def __init__(self, nodes: list[Server], orders_per_second: int) -> None:
-        # Orders use acks=1, so a crash may lose the latest ones by design. inject_faults()
-        # holds this lock to pause orders during a kill. The other recipes keep running.
-        self.orders_lock = threading.Lock()
+        # A crash may lose the latest writes with acks=1 by design, so they take this lock, and
+        # inject_faults() holds it during a kill. The other recipes keep running.
+        self.kill_lock = threading.Lock()
         self.expected: Counter[str] = Counter()  # each name is updated by only one thread
-        self.errors: list[CounterError] = []
+        self.failures: list[Exception] = []
+        self.reports: Counter[str] = Counter()  # how many were "right" and "wrong"
+        self.deletions = 0
         self._orders_per_second = orders_per_second
+        self._billed = 0
         self._counters = Counters([node.url for node in nodes], timeout=10, deadline=120)
         self.views = self._counters.buffer(acks=2)
-        self.recipes = [self._place_orders, self._view_pages, self._meter, self._limit_rate]
+        self.recipes = [
+            self._place_orders,
+            self._view_pages,
+            self._meter,
+            self._limit_rate,
+            self._receive_webhooks,
+            self._replace_cart,
+        ]
 
     def repeat(self, recipe: Callable[[], None], stopped: threading.Event) -> None:
         """Run a recipe once a second until `stopped`, catching up after any delay."""
         for due in itertools.count(time.monotonic()):
             if stopped.wait(max(due - time.monotonic(), MIN_PAUSE_S)):
                 return
-            try:
-                recipe()
-            except CounterError as error:
-                logging.error("call failed: %s %r", getattr(error, "type", ""), error)
-                self.errors.append(error)
+            self.attempt(recipe)
+
+    def attempt(self, action: Callable[[], object]) -> bool:
+        """Return whether an action succeeded. A failure is recorded rather than raised."""
+        try:
+            action()
+        except (CounterError, OSError, RuntimeError) as error:
+            logging.error("failed: %s %r", getattr(error, "type", ""), error)
+            self.failures.append(error)
+            return False
+        return True
+
+    def _settle(self, write: Callable[..., object], *arguments: Any, **options: Any) -> None:
+        """Repeat a write until its outcome is known. Raises only if it changed nothing."""
+        try:
+            write(*arguments, **options)
+        except NotSafeYet as error:
+            self.failures.append(error)
+        except MayHaveCounted as error:
+            self.failures.append(error)
+            options["key"] = error.key
+            while not self.attempt(lambda: write(*arguments, **options)):
+                time.sleep(1)
+
+    def _add(self, name: str, amount: int = 1, **options: Any) -> None:
+        self._settle(self._counters.increment, name, amount, **options)
+        self.expected[name] += amount
 
     def _place_orders(self) -> None:
-        with self.orders_lock, ThreadPoolExecutor(ORDER_THREADS) as pool:
-            for _ in pool.map(self._counters.increment, ["orders"] * self._orders_per_second):
-                self.expected["orders"] += 1
+        with self.kill_lock:
+            for _ in range(self._orders_per_second):
+                self._add("orders")
 
     def _view_pages(self) -> None:
         for page in random.choices(PAGES, cum_weights=CUMULATIVE_WEIGHTS, k=VIEWS_PER_SECOND):
@@ -91,11 +127,22 @@ class Workload:
     def _meter(self) -> None:
         """Record usage as if a job queue had delivered it ten minutes late, and twice."""
         name = f"tokens/{random.randrange(100)}@1mo"
-        key = new_key()
-        happened_at = time.time() - 600
-        for _ in range(2):
-            self._counters.increment(name, 50, at=happened_at, key=key, acks=2)
-        self.expected[name] += 50
+        options = {"at": time.time() - 600, "key": new_key(), "acks": 2}
+        self._add(name, 50, **options)
+        self._billed += 50
+        self._counters.increment(name, 50, **options)
+        if random.randrange(REPORT_INTERVAL_S) == 0:
+            self._report()
+
+    def _report(self) -> None:
+        """Rank the pages, and check that a sum and an export both match the usage so far."""
+        self._counters.top("views/", last=7)
+        total = self._counters.sum("tokens/", last=2, fresh=True).total
+        exported = sum(count for _, _, count in self._counters.rows("tokens/", fresh=True))
+        is_right = total == exported == self._billed
+        self.reports["right" if is_right else "wrong"] += 1
+        if not is_right:
+            logging.error("reports show %d and %d, not %d", total, exported, self._billed)
 
     def _limit_rate(self) -> None:
         name = f"requests/{random.getrandbits(64):x}@1m:1"  # a visitor who never returns
@@ -103,11 +150,33 @@ class Workload:
             with contextlib.suppress(OutOfBounds):
                 self._counters.increment(name, max=3)
 
+    def _receive_webhooks(self) -> None:
+        """Count events that arrive twice, under keys that last a minute."""
+        for _ in range(WEBHOOKS_PER_SECOND):
+            options = {"key": new_key(), "key_ttl": 60, "acks": 2}
+            self._add("webhooks", **options)
+            self._counters.increment("webhooks", **options)
+
+    def _replace_cart(self) -> None:
+        """Fill one counter, and delete another that is old enough to have reached every node."""
+        new, old = (f"carts/{(self.deletions + age) % CARTS}@1h" for age in (0, CARTS // 2))
+        self._add(new, 3, acks=2)
+        with self.kill_lock:
+            self._settle(self._counters.delete, old)
+        self.expected[old] = 0
+        self.deletions += 1
+
 
 def inject_faults(
     nodes: list[Server], workload: Workload, interval_s: float, stopped: threading.Event
 ) -> Counter[str]:
     """Alternate rolling restarts and kills until `stopped`, and return how many of each."""
+
+    def restart(node: Server) -> None:
+        while not workload.attempt(node.start) and not stopped.wait(1):
+            pass
+        workload.attempt(lambda: synchronize(nodes))
+
     faults: Counter[str] = Counter()
     while not stopped.wait(interval_s):
         # After its first restart, node 1 is spared so that a leak has time to show.
@@ -115,17 +184,16 @@ def inject_faults(
         if faults.total() % 2 == 0:
             for node in victims:
                 node.stop(signal.SIGTERM)
-                node.start()
-                synchronize(nodes)
+                restart(node)
             faults["rolling restarts"] += 1
         else:
             node = victims[faults["kills"] % len(victims)]
-            with workload.orders_lock:
-                synchronize(nodes)
+            with workload.kill_lock:
+                if not workload.attempt(lambda: synchronize(nodes)):
+                    continue
                 node.stop(signal.SIGKILL)
             stopped.wait(5)
-            node.start()
-            synchronize(nodes)
+            restart(node)
             faults["kills"] += 1
     return faults
 
@@ -179,7 +247,7 @@ def monitor(
             samples += latest
             memory = "/".join(f"{sample.memory_mb:.0f}" for sample in latest)
             progress.n = min(minute, minutes)
-            progress.set_postfix_str(f"{memory} MB, {len(workload.errors)} errors")
+            progress.set_postfix_str(f"{memory} MB, {len(workload.failures)} failures")
     return samples
 
 
@@ -201,7 +269,7 @@ def count_mismatches(node: Server, expected: Counter[str]) -> int:
 def check_memory(samples: list[Sample], minutes: float) -> bool:
     """Compare the last 20 minutes with minutes 20 to 40. Return whether memory stayed flat."""
     if minutes < 60:
-        print("Memory growth: not checked in runs under 60 minutes")
+        print("Memory: not judged in runs under 60 minutes")
         return True
     growths = []
     for node, series in group_by_node(samples).items():
@@ -212,7 +280,9 @@ def check_memory(samples: list[Sample], minutes: float) -> bool:
             f"Memory of node {node}: {early:.1f} MB in minutes 20-40,"
             f" {late:.1f} MB in the last 20 ({growths[-1]:+.1%})"
         )
-    return max(growths) <= MAX_MEMORY_GROWTH
+    is_flat = max(growths) <= MAX_MEMORY_GROWTH
+    print(f"Memory: {'FLAT' if is_flat else 'GROWING'} (the limit is {MAX_MEMORY_GROWTH:+.0%})")
+    return is_flat
 
 
 def group_by_node(samples: list[Sample]) -> dict[int, list[Sample]]:
@@ -270,19 +340,24 @@ def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
     for task in tasks:
         task.result()
     flushed = workload.views.close(timeout=120)
-    synchronize(nodes)
+    workload.attempt(lambda: synchronize(nodes))
     mismatches = sum(count_mismatches(node, workload.expected) for node in nodes)
 
     last = samples[-1]
     print(f"Exactly-once calls: {last.orders:,} ({last.orders / last.minute / 60:.0f}/s)")
     print(f"Buffered views: {sum(workload.expected[page] for page in PAGES):,}")
+    print(f"Keys with a TTL of a minute: {workload.expected['webhooks']:,}")
+    print(f"Most keys on a node at once: {max(sample.records for sample in samples):,.0f}")
+    print(f"Deletions: {workload.deletions:,}")
     print("Faults:", ", ".join(f"{count} {kind}" for kind, count in faults.result().items()))
-    print(f"Failed calls: {len(workload.errors)}")
+    print(f"Failed calls and restarts: {len(workload.failures)}")
     print(f"Capacity rejections: {rejections.total}")
+    print(f"Wrong reports: {workload.reports['wrong']} of {workload.reports.total():,}")
     print(f"Wrong counts: {mismatches} of {len(workload.expected) * len(nodes):,}")
-    is_flat = check_memory(samples, minutes)
-    has_failures = workload.errors or rejections.total or mismatches
-    return is_flat and flushed and not has_failures
+    is_exact = flushed and not mismatches and not workload.reports["wrong"]
+    print("Counts:", "EXACT" if is_exact else "WRONG")
+    is_flat = check_memory(samples, last.minute)
+    return is_exact and is_flat and not workload.failures and not rejections.total
 
 
 def main() -> int:
@@ -290,7 +365,7 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--minutes", type=float, default=70, help="duration (default: 70)")
-    parser.add_argument("--rate", type=int, default=300, help="calls per second (default: 300)")
+    parser.add_argument("--rate", type=int, default=100, help="orders per second (default: 100)")
     parser.add_argument("--output", type=Path, help="an empty folder (default: a temporary one)")
     options = parser.parse_args()
     folder = (options.output or Path(tempfile.mkdtemp(prefix="soak-"))).resolve()
