@@ -30,7 +30,7 @@ from .results import (
 from .transport.node import read_token
 from .transport.sessions import new_key
 
-__version__ = "2.1.0"
+__version__ = "3.0.0"
 __all__ = [
     "Buffer",
     "Cluster",
