@@ -137,8 +137,9 @@ class Workload:
     def _report(self) -> None:
         """Rank the pages, and check that a sum and an export both match the usage so far."""
         self._counters.top("views/", last=7)
-        total = self._counters.sum("tokens/", last=2, fresh=True).total
-        exported = sum(count for _, _, count in self._counters.rows("tokens/", fresh=True))
+        total = self._counters.sum("tokens/", last=2, fresh="active").total
+        rows = self._counters.rows("tokens/", fresh="active")
+        exported = sum(count for _, _, count in rows)
         is_right = total == exported == self._billed
         self.reports["right" if is_right else "wrong"] += 1
         if not is_right:
