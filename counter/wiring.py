@@ -33,6 +33,7 @@ from counter.runtime.credentials import Credentials
 from counter.runtime.pacing import Pacer
 from counter.runtime.prometheus import RequestMetrics
 from counter.runtime.waiters import Waiters
+from counter.storage.datafile import DamagedMembers
 from counter.storage.writer import DataWriter
 from counter.store import CounterStore
 from counter.store.limits import Limits
@@ -171,7 +172,10 @@ class Components:
         """Add the members that the previous process saved in the data file, if any."""
         # The original of a copied file may still be running. Do not join its cluster uninvited.
         if self.writer and not self.writer.is_copy and not self._config.runs_alone:
-            members = load_members(self.writer.loaded_metadata, self._config.peer_timeout)
+            try:
+                members = load_members(self.writer.loaded_metadata, self._config.peer_timeout)
+            except ValueError:
+                raise DamagedMembers(self._config.data) from None
             self.app.peers.merge(members)
 
     def save_members(self) -> None:

@@ -159,7 +159,7 @@ def test_start_up_failure_is_reported_in_one_line(node, tmp_path):
         for option, value, status, reason in (
             ("--data", data, 1, "is in use by another process"),
             ("--port", port, 1, f"cannot listen on 127.0.0.1 port {port}"),
-            ("--secret-file", "/none", 2, "--secret-file: /none: No such file or directory"),
+            ("--secret-file", "/none", 2, "--secret-file: /none does not exist"),
         ):
             command = [sys.executable, PROGRAM, "--port=0", option, value]
             result = subprocess.run(command, capture_output=True, text=True)

@@ -323,3 +323,13 @@ def test_interrupt_suggests_a_safe_retry_without_the_token(run, scripted_node):
         errors = process.stderr.read()
     assert process.returncode == 130
     assert errors.endswith(f"run: counter incr x --servers {node} --key {node.keys[0]}\n")
+
+
+@pytest.mark.parametrize("option", ["--token-file", "--ca"])
+@pytest.mark.parametrize("content", [b"", b"\xff\0", b"read TOKEN\n"])
+def test_error_names_an_unusable_file(run, tmp_path, option, content):
+    path = tmp_path / "file"
+    path.write_bytes(content)
+    result = run("get", "x", "--servers", "https://localhost:1", option, path)
+    assert result.status == 2
+    assert f"file {path}" in result.stderr

@@ -119,3 +119,17 @@ def test_import_reports_every_invalid_line(run, load):
     assert "a/../b: a counter name" in errors
     assert "j@1d:9999: " in errors
     assert run("get", "ok").stdout == "0\n"
+
+
+@pytest.mark.parametrize(
+    ("content", "advice"),
+    [
+        (b'{"format": 2, "cluster": "counter"}\n', "counter_server.py restore"),
+        (b"SQLite format 3\0", "--data"),
+        ("café,1".encode("latin-1"), "save it as CSV in UTF-8"),
+        ("visits,1".encode("utf-16"), "save it as CSV in UTF-8"),
+    ],
+)
+def test_file_of_another_kind_is_explained(run, tmp_path, content, advice):
+    (tmp_path / "file").write_bytes(content)
+    assert advice in run("import", tmp_path / "file").stderr

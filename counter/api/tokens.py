@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from itertools import takewhile
 
 from counter.crdt.windows import parse_series
+from counter.files import decode_text
 from counter.http.protocol import HttpError, RequestHead
 from counter.runtime.credentials import read_private_file
 
@@ -160,7 +161,7 @@ class Tokens:
         Raises:
             ValueError: The file is invalid. The previous tokens remain in effect.
         """
-        text = read_private_file(self._path).decode(errors="replace")
+        text = decode_text(self._path, read_private_file(self._path), example="read TOKEN")
         permissions: dict[str, list[tuple[str, str]]] = defaultdict(list)
         for number, line in enumerate(text.splitlines(), start=1):
             words = list(takewhile(lambda word: word != "#", line.split()))

@@ -1,11 +1,13 @@
 """`counter export` and `counter import`: counts as CSV, for moving between systems."""
 
 import collections
+import contextlib
 import csv
+import io
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from functools import lru_cache
-from typing import Any, TextIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -37,19 +39,20 @@ def export_counts(invocation: Invocation, /, prefix: str, **options: Any) -> Non
 
 
 @click.command("import")
-@click.argument("file", type=click.File(encoding="utf-8-sig"), default="-")
+@click.argument("file", type=click.File("rb"), default="-")
 @click.option("--dry-run", is_flag=True, help="Only show what would be added.")
 @click.option("--source", default="", help="Files from different sources add up.")
 @click.pass_obj
-def import_counts(invocation: Invocation, file: TextIO, dry_run: bool, source: str) -> int:
+def import_counts(invocation: Invocation, file: BinaryIO, dry_run: bool, source: str) -> int:
     """Add the counts in a CSV file of NAME,START,COUNT or NAME,COUNT rows.
 
     Only what has changed since earlier imports from the same source is added, so a file can be
     imported again after an interruption, or whenever it has grown.
     """
+    lines = io.StringIO(decode_csv(file.read()), newline=None)
     counters = invocation.connect(writing=not dry_run)
     now = counters.now()
-    rows, problems = parse_rows(file, now)
+    rows, problems = parse_rows(lines, now)
     names = {slot.name for slot in rows}
     problems += check_names(counters, names)
     if problems:
@@ -67,6 +70,18 @@ def import_counts(invocation: Invocation, file: TextIO, dry_run: bool, source: s
     with tolerate_output_errors():
         print_summary(counts, imported, verb="would add" if dry_run else "added")
     return ExitStatus.OK
+
+
+def decode_csv(content: bytes) -> str:
+    """Return a file's text. Raises ValueError, saying what to do, if it is of another kind."""
+    if content.startswith(b'{"format"'):
+        raise ValueError("this is a backup, not CSV; load it with `counter_server.py restore`")
+    if content.startswith(b"SQLite format"):
+        raise ValueError("this is a database, not CSV; a node opens its data file with --data")
+    with contextlib.suppress(UnicodeDecodeError):
+        if b"\0" not in content:
+            return content.decode("utf-8-sig")
+    raise ValueError("this file is binary or in another encoding; save it as CSV in UTF-8")
 
 
 def parse_rows(lines: Iterable[str], now: float) -> tuple[Counts, list[str]]:

@@ -1,5 +1,6 @@
 """Sends one request to one node and classifies the outcome."""
 
+import contextlib
 import enum
 import json
 import logging
@@ -8,7 +9,7 @@ import re
 import shlex
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -32,8 +33,20 @@ SERVER_URL = re.compile(r"(?:(?P<scheme>\w+)://)?(?:(?P<credentials>.*)@)?(?P<lo
 
 
 def read_token(path: str) -> str:
-    """Return the API token stored in a file."""
-    return Path(path).read_text(encoding="utf-8-sig").strip()
+    """Return the API token stored in a file. Raises OSError if there is none."""
+    try:
+        content = Path(path).read_bytes()
+    except OSError as error:
+        raise OSError(f"cannot read the token file {path}: {error.strerror}") from None
+    token = content.decode("utf-8-sig", errors="replace").strip()
+    if not token:
+        raise OSError(f"the token file {path} is empty; write the token into it")
+    if not HEADER_VALUE.fullmatch(token):
+        raise OSError(
+            f"the token file {path} must contain one token and nothing else, as ASCII text;"
+            " copy the token from a line of the node's --token-file"
+        )
+    return token
 
 
 def parse_server(text: str) -> tuple[str, str]:
@@ -75,10 +88,23 @@ class ConnectionOptions:
 
     def tls_context(self) -> ssl.SSLContext:
         """Load the certificates. Raises OSError if a file is missing or invalid."""
-        context = ssl.create_default_context(cafile=self.ca_file)
+        with _explain_tls_errors(f"the CA file {self.ca_file}", "certificates"):
+            context = ssl.create_default_context(cafile=self.ca_file)
         if self.cert is not None:
-            context.load_cert_chain(*self.cert)
+            files = f"{self.cert[0]} and {self.cert[1]}"
+            with _explain_tls_errors(files, "a certificate and its key"):
+                context.load_cert_chain(*self.cert)
         return context
+
+
+@contextlib.contextmanager
+def _explain_tls_errors(files: str, expected: str) -> Iterator[None]:
+    try:
+        yield
+    except ssl.SSLError:
+        raise OSError(f"cannot use {files}: expected {expected} in PEM format") from None
+    except OSError as error:
+        raise type(error)(f"cannot read {files}: {error.strerror}") from None
 
 
 @dataclass(frozen=True)
