@@ -37,6 +37,7 @@ class Startup:
 
     def start(self) -> None:
         """Start the thread. It ends by itself, at the latest when the node begins to stop."""
+        self._started_at = timing.monotonic()  # peers cannot find a node before it serves
         self._thread.start()
 
     def join(self) -> None:
