@@ -79,13 +79,13 @@ class Grant:
 
     def check_request(self, needs: Needs, name: str, head: RequestHead) -> None:
         """Like check(), but a request that is more than a bare increment cannot use `count`."""
-        if needs is Needs.COUNT and not _is_bare(head) and not self.allows(Needs.WRITE, name):
+        is_more_than_count = needs is Needs.COUNT and not _is_bare(head)
+        if not self.allows(Needs.WRITE if is_more_than_count else needs, name):
             raise self._denial(needs)
-        self.check(needs, name)
 
     def check_batch(self, names: Iterable[str]) -> None:
         """Like check(), for write permission on several counters."""
-        if "" not in self.write:
+        if not self.allows(Needs.WRITE_ALL):  # which saves checking up to 1,000 names
             for name in names:
                 self.check(Needs.WRITE, name)
 
@@ -185,7 +185,8 @@ def _parse_line(words: Sequence[str]) -> tuple[str, str, str]:
     """Return a line's action, token and prefix. Raises ValueError if it is invalid."""
     if len(words) not in (2, 3) or words[0] not in ("read", "write", "count"):
         raise ValueError("expected read, write or count, then TOKEN and an optional PREFIX")
-    action, token, prefix, *_ = *words, ""
+    action, token = words[:2]
+    prefix = words[2] if len(words) == 3 else ""
     if not TOKEN.match(token):
         raise ValueError("a token must be 1 to 512 characters from A-Z a-z 0-9 . _ ~ + / -")
     _, at_sign, window = prefix.partition("@")

@@ -98,12 +98,12 @@ def test_token_can_list_its_permissions(node):
 
 @pytest.mark.parametrize("window", ["1d:400", "1d", "24h"])
 def test_anyone_can_count_with_the_lines_retention(node, window):
-    assert node.post(f"/increment/views/home@{window}").ok
+    assert node.post(f"/increment/views/home@{window}").json()["count"] == 1
     assert list(list_counts(node, "prefix=views/")) == ["views/home@1d:400"]
 
 
 def test_count_token_can_add_one_but_not_read(node):
-    assert node.post("/increment/clicks/buy", headers=PAGE).ok
+    assert node.post("/increment/clicks/buy", headers=PAGE).json().keys() == {"id", "name"}
     assert get_problem(node.get("/count/clicks/buy", headers=PAGE)) == (403, "not-allowed")
 
 
