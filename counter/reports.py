@@ -48,7 +48,7 @@ class Period:
     """The windows to read: the one that contains `at`, the `last` few, or `start` to `end`.
 
     `start` and `end` are Unix times. `end` is exclusive, and defaults to the end of the
-    current window. So does the period if nothing is given.
+    current window. `Period()` is the current window.
     """
 
     at: Moment | None = None
@@ -68,7 +68,7 @@ class Period:
         if self.end is not None:
             stop = _boundary("to", self.end, width)
         if first >= stop:
-            raise Unanswerable("from must be earlier than to or, without to, not in the future")
+            raise Unanswerable("from is in the future; choose an earlier time, or add to")
         if first < current - keep:
             oldest = format_time(width.start_of(max(0, current - keep)))
             raise Unanswerable(
@@ -120,11 +120,14 @@ class Report:
         for name, counter in pace(counters):
             width = counter.width if isinstance(counter, Series) else None
             own_kind = width.text if width else PLAIN
-            if kind in (None, own_kind) and (width or not period):
-                self._matches[name] = counter
-                self._widths[own_kind] = width
-                if isinstance(counter, Series):
-                    keeps.append(counter.keep)
+            if kind not in (None, own_kind):
+                continue
+            if isinstance(counter, Series):
+                keeps.append(counter.keep)
+            elif period:
+                continue  # a plain counter has no history
+            self._matches[name] = counter
+            self._widths[own_kind] = width
 
         self.incomplete = 0
         self._windows: range | None = None
@@ -164,7 +167,8 @@ class Report:
         for _, series in self._pace(self._matches.items()):
             assert isinstance(series, Series)
             rows = retained_rows(series, windows, self._now)
-            counters += rows.start < rows.stop or self._windows is None
+            if rows.start < rows.stop or self._windows is None:  # as in totals()
+                counters += 1
             for index, count in zip(series.indexes[rows], series.counts[rows], strict=True):
                 counts[index] += count
         return {"counters": counters, **describe_windows(counts, width, windows, self._now)}
@@ -216,7 +220,7 @@ def describe_series(series: Series, period: Period | None, now: float) -> dict[s
 
 
 def retained_rows(series: Series, windows: range, now: float) -> slice:
-    """Return a series' rows in a period. Nodes remove expired ones at different times."""
+    """Return a series' rows in a period, except expired ones that are still to be removed."""
     oldest = series.width.index_at(now) - series.keep
     return series.rows(max(windows.start, oldest), windows.stop)
 

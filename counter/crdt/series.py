@@ -58,6 +58,7 @@ class Series:
     def remove(self, row: int) -> None:
         """Remove a row, and with it perhaps the longest retention."""
         del self.indexes[row], self.names[row], self.counts[row]
+        # This nearly always stops at the newest row, whereas max() has to parse every name.
         if not any(parse_window(name).keep == self.keep for name in reversed(self.names)):
             self.keep = max((parse_window(name).keep for name in self.names), default=0)
 

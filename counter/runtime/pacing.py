@@ -1,4 +1,4 @@
-"""Keeps long computations from starving the threads that serve short requests.
+"""Keeps long computations from starving the threads that serve increments.
 
 A thread that never blocks holds the GIL for 5 ms at a time, whereas a request gives it up at
 every read and write. Without pauses, one report would cut increments to a tenth.

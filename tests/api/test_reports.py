@@ -4,6 +4,7 @@ import socket
 
 import pytest
 
+from counter.store import CounterStore
 from tests.helpers import connect, get_problem, write_private
 
 
@@ -28,6 +29,18 @@ def test_a_batch_passes_a_retention_on_to_its_later_names(node):
     assert response.json()["counts"] == {"new@1d:400": 2, "new@1d": 2}
 
 
+def test_a_batch_passes_a_longer_retention_on_to_its_later_names():
+    store = CounterStore()
+    store.increment("v@1h", 1, now=0)
+    store.increment_many({"v@1h:400": 2, "v@1h": 4}, now=0)
+    assert store.values() == {"v@1h:60/0": 1, "v@1h:400/0": 6}
+
+
+def test_a_prefix_with_a_retention_matches_only_its_own_width(node):
+    node.post("/increment/usage/b@1m:5")
+    assert node.get("/counts?prefix=usage/b@1m:5").json()["counts"] == {"usage/b@1m:5": 1}
+
+
 def test_deleting_a_counter_forgets_its_retention(node):
     node.delete("/count/views/a@1d")
     node.post("/increment/views/a@1d:3")
@@ -49,6 +62,8 @@ def test_a_retried_deletion_spares_later_counts_and_differs_from_a_reset(node):
         ("/count/usage/a@1mo?from=2026-11-15", "use 2026-11-01T00:00:00Z or 2026-12-01T"),
         ("/count/views/b@1d:400?last=9", "last=8 or less"),
         ("/count/views/a@1d?from=2026-12&to=2026-11", "earlier than to"),
+        ("/sum?prefix=nothing/&from=2026-12&to=2026-11", "earlier than to"),
+        ("/count/views/a@1d?from=2030-01", "in the future"),
         ("/count/views/a@1d?at=1798761540000", "in seconds"),
         ("/sum?prefix=usage/&at=2024-11", "start at 2024-12-01"),
         ("/sum", "window=1d or window=1mo or window=none"),
