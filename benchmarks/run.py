@@ -110,7 +110,7 @@ def find_table(path: Path, title: str) -> str:
 def publish(path: Path, title: str, table: Table) -> None:
     """Print a table, and replace its previous version in a Markdown file."""
     columns = list(next(iter(table.values())))
-    rows = [[label, *map(format_cell, cells.values())] for label, cells in table.items()]
+    rows = [[label, *(format_cell(row[each]) for each in columns)] for label, row in table.items()]
     alignment = ["left"] + ["right"] * len(columns)
     text = tabulate(rows, [title, *columns], "pipe", colalign=alignment, disable_numparse=True)
     print(text, end="\n\n", flush=True)

@@ -1,5 +1,5 @@
-# Prometheus alerting rules; the runbook is in docs/operations.md. Copy this file next to
-# prometheus.yml and add:
+# Prometheus alerting rules; the runbook is docs/guides/troubleshooting.md. Copy this file next
+# to prometheus.yml and add:
 #
 #     rule_files: [alerts.yaml]
 #     scrape_configs:
