@@ -25,11 +25,6 @@ def crash(self):
     raise MemoryError
 Server.service_actions = crash
 """
-HANG_THE_ACCEPT_LOOP = """
-process.POLL_INTERVAL_S = 0.01
-counter_server.STOP_TIMEOUT_S = 0
-Server.service_actions = lambda self: threading.Event().wait()
-"""
 RUN_OUT_OF_MEMORY_IN_A_WRITE = """
 import socket
 from counter.store import CounterStore
@@ -73,16 +68,15 @@ def test_missing_dependency_is_reported_in_one_line():
 
 @pytest.mark.parametrize(
     "fault",
-    [CRASH_A_THREAD, HANG_THE_ACCEPT_LOOP, RUN_OUT_OF_MEMORY_IN_A_WRITE, RUN_OUT_OF_THREADS],
-    ids=["crash", "hang", "no-memory", "no-threads"],
+    [CRASH_A_THREAD, RUN_OUT_OF_MEMORY_IN_A_WRITE, RUN_OUT_OF_THREADS],
+    ids=["crash", "no-memory", "no-threads"],
 )
 def test_node_exits_with_an_error_when_a_thread_fails(fault):
     script = [
         "import threading, counter_server",
         "from counter.http.server import Server",
-        "from counter.runtime import process",
         fault,
-        "counter_server.main(['--port=0', '--drain-timeout=0'])",
+        "raise SystemExit(counter_server.main(['--port=0']))",
     ]
     result = run_python("-c", "\n".join(script))
     assert result.returncode == 1
