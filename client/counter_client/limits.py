@@ -35,10 +35,11 @@ MAX_PREFIX_BYTES = MAX_NAME_BYTES - len(":") - HASH_LENGTH
 SLOW_FAILURE_S = 0.25  # a call that takes longer to fail opens the circuit breaker
 CIRCUIT_OPEN_S = 2.0
 
-# A web request is waiting for each call, so fail quickly.
+# A web request is waiting for each call, so fail quickly. But a node that has just started
+# holds requests for up to 1.35 s, and a hit that timed out there would count twice.
 CLIENT_DEFAULTS: dict[str, Any] = {
-    "timeout": 0.75,
-    "deadline": 1.0,
+    "timeout": 1.5,
+    "deadline": 2.0,
     "connect_deadline": 0,
     "own_writes": False,
     "sticky": True,
