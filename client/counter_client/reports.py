@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
-from .names import DEFAULT_KEEP, MAX_NAME_BYTES, series_name, window_spec
+from .names import DEFAULT_KEEP, MAX_NAME_BYTES, WindowSpec, series_name, window_spec
 from .results import Sum
 from .times import Time, parse_timestamp
 from .transport.node import Request, Response, log
@@ -59,12 +59,16 @@ class Reports(abc.ABC):
         Takes the keyword arguments of `count`.
         """
         options["last"] = last
-        if all(options.get(option) is None for option in PERIOD_OPTIONS):
-            options["last"] = self._retention(name, **options) + 1
-        fields = self._read_counter(name, **options).json
-        return _parse_windows(
-            fields.get("windows") or [(fields["window"]["start"], fields["count"])]
-        )
+        if any(options.get(option) is not None for option in PERIOD_OPTIONS):
+            return self._read_windows(name, options)
+        spec = self._find_spec(name, **options)
+        windows = self._read_windows(name, options | {"last": (spec.keep or DEFAULT_KEEP) + 1})
+        if spec.is_whole_days:  # east of UTC, the next window may have been written already
+            current_start, _ = windows[-1]
+            next_start = spec.start(current_start.timestamp(), shift=1)
+            ahead = self._read_windows(name, options | {"at": next_start})
+            windows += [(start, count) for start, count in ahead if count]
+        return windows
 
     def top(
         self,
@@ -137,14 +141,20 @@ class Reports(abc.ABC):
             for name, start, count in rows
         )
 
-    def _retention(self, name: str, **options: "Unpack[ReadOptions]") -> int:
-        """Return how many past windows a counter retains, however its name is spelled."""
+    def _read_windows(self, name: str, options: dict[str, Any]) -> list[tuple[datetime, int]]:
+        fields = self._read_counter(name, **options).json
+        if "windows" in fields:
+            return _parse_windows(fields["windows"])
+        return _parse_windows([(fields["window"]["start"], fields["count"])])  # a read with `at`
+
+    def _find_spec(self, name: str, **options: "Unpack[ReadOptions]") -> WindowSpec:
+        """Return a counter's width and actual retention, however its name is spelled."""
         series = series_name(name)
         listed = (each for each, _ in self.counts(series[:MAX_NAME_BYTES], **options))
         spec = window_spec(next((each for each in listed if series_name(each) == series), name))
         if spec is None:
             raise ValueError(f"{name!r} has no windows; a windowed counter is named like NAME@1d")
-        return spec.keep or DEFAULT_KEEP
+        return spec
 
 
 def _report(path: str, query: dict[str, Any]) -> Request:

@@ -47,6 +47,16 @@ def test_one_counter_over_a_period(counters):
     assert len(counters.windows("site/a@1d")) == 401
 
 
+def test_period_in_the_far_future_has_no_counts(counters):
+    windows = counters.windows("site/a@1d", start=day(-2000), end=day(-2001))
+    assert not any(count for _, count in windows)
+
+
+def test_all_windows_include_a_local_day_ahead_of_utc(counters):
+    counters.increment("site/a@1d", 6, at=day(-1))
+    assert counters.windows("site/a@1d")[-2:] == [(midnight(0), 4), (midnight(-1), 6)]
+
+
 def test_many_counters_over_a_period(counters):
     assert counters.top("site/", last=7) == [("site/b@1d:7", 20), ("site/a@1d:400", 5)]
     assert list(counters.counts("site/", at=TODAY)) == [("site/a@1d:400", 4)]
