@@ -27,8 +27,8 @@ from .results import (
     Sum,
     Unreachable,
 )
-from .transport.node import read_token
 from .transport.sessions import new_key
+from .transport.settings import read_token
 
 __version__ = "3.0.0"
 __all__ = [

@@ -16,7 +16,7 @@ from .names import WindowSpec, split_batch, window_spec
 from .results import MayHaveCounted, Refused
 from .transport.node import log
 from .transport.process import ProcessLocal
-from .transport.router import ClusterClock
+from .transport.router import NodeClock
 
 EXIT_TIMEOUT_S = 2.0
 RETRY_DELAY_S = 1.0
@@ -42,7 +42,7 @@ class Buffer:
     def __init__(
         self,
         write: Write,
-        clock: ClusterClock,
+        clock: NodeClock,
         interval: float,
         capacity: int,
         timeout: float,
@@ -142,7 +142,7 @@ class Sender:
     def __init__(
         self,
         write: Write,
-        clock: ClusterClock,
+        clock: NodeClock,
         interval: float,
         capacity: int,
         timeout: float,

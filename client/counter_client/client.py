@@ -2,7 +2,6 @@
 
 import json
 import math
-import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -26,19 +25,12 @@ from .results import (
     Unreachable,
 )
 from .times import Time, format_time
-from .transport.node import (
-    ConnectionOptions,
-    Outcome,
-    Request,
-    Response,
-    log,
-    parse_server,
-    read_token,
-)
+from .transport.node import Outcome, Request, Response, log
 from .transport.own_writes import OwnWrites
 from .transport.process import ProcessLocal
 from .transport.router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
-from .transport.sessions import new_key
+from .transport.sessions import new_key, part_key
+from .transport.settings import load_settings
 from .transport.streams import EventStreams
 
 if TYPE_CHECKING:
@@ -94,20 +86,8 @@ class Counters(Reports):
         discover: bool = True,
         sticky: bool = False,
     ) -> None:
-        if servers is None:
-            servers = os.environ.get("COUNTER_SERVERS") or "http://localhost:8080"
-        if isinstance(servers, str):
-            servers = servers.replace(",", " ").split()
-        tokens_by_url = dict(map(parse_server, servers))
-        if not tokens_by_url:
-            raise ValueError("at least one server is required")
-        if token is None:
-            token = _default_token(tokens_by_url.values())
-        ca_file = ca_file or os.environ.get("COUNTER_CA") or None
-        options = ConnectionOptions(token, ca_file, cert, connect_timeout)
-        if any(url.startswith("https:") for url in tokens_by_url):
-            options.tls_context()  # report unreadable files now rather than on first use
-        self._router = Router(list(tokens_by_url), options, timeout, connect_deadline, discover)
+        urls, options = load_settings(servers, token, ca_file, cert, connect_timeout)
+        self._router = Router(urls, options, timeout, connect_deadline, discover)
         self._timeout = timeout
         self._deadline_s = deadline
         self._sticky = sticky
@@ -300,7 +280,7 @@ class Counters(Reports):
             streams.closed.wait(INITIAL_BACKOFF_S)  # a stopping node ends streams instantly
 
     def now(self) -> float:
-        """Return the cluster time as Unix time. A node is asked at most once a minute."""
+        """Return the Unix time on a node's clock. A node is asked at most once a minute."""
         self._router.clock.sync(self._ends_at())
         return self._router.clock.now()
 
@@ -365,12 +345,11 @@ class Counters(Reports):
     def _write_parts(
         self, parts: list[Request], key: str, key_ttl: float | None, ends_at: float
     ) -> dict[str, Count]:
-        """Apply the parts of a batch in order, under the keys KEY, KEY.1, KEY.2 and so on."""
+        """Apply the parts of a batch in order, each under a key derived from `key`."""
         counts: dict[str, Count] = {}
         for index, request in enumerate(parts):
-            part_key = key if index == 0 else f"{key}.{index}"
             try:
-                counts |= self._write(request, part_key, key_ttl, ends_at).counts()
+                counts |= self._write(request, part_key(key, index), key_ttl, ends_at).counts()
             except CounterError as error:
                 if index == 0 and isinstance(error, NotCounted):
                     raise
@@ -460,14 +439,3 @@ class Counters(Reports):
         """Return how many seconds a node may block and still respond before we time out."""
         timeout = min(self._timeout, deadline or self._deadline_s)
         return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
-
-
-def _default_token(url_tokens: Iterable[str]) -> str:
-    """Return the first token found in the URLs or the environment, or "" if there is none."""
-    for token in url_tokens:
-        if token:
-            return token
-    if token := os.environ.get("COUNTER_TOKEN", ""):
-        return token
-    path = os.environ.get("COUNTER_TOKEN_FILE")
-    return read_token(path) if path else ""

@@ -6,7 +6,6 @@ import io
 import itertools
 import json
 import math
-import re
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -20,9 +19,10 @@ from .client import Counters
 from .names import DEFAULT_KEEP, WindowSpec, series_name, window_spec
 from .results import Count, CounterError
 from .times import format_timestamp, is_future, parse_span
-from .transport.node import ConnectionOptions, Outcome, Request, Response
-from .transport.router import ClusterClock, Router, to_error
-from .transport.sessions import new_key
+from .transport.node import Outcome, Request, Response
+from .transport.router import NodeClock, Router, to_error
+from .transport.sessions import TIMED_KEY, new_key
+from .transport.settings import ConnectionOptions
 
 FAKE_URL = "http://fake"
 FAKE_REPLICA = "00000000-0000-8000"
@@ -30,7 +30,6 @@ WATCH_INTERVAL_S = 0.01
 DEFAULT_KEY_TTL_S = 3600
 MIN_KEY_TTL_S = 60
 MAX_KEY_TTL_S = 40 * 86_400
-TIMED_KEY = re.compile(r"timed:[0-9a-f]{32}/([0-9]+)")
 PERIODS = {"at", "last", "from"}
 MAX_WINDOWS = 2000  # more than any counter retains; a period may end in the year 9999
 
@@ -69,8 +68,8 @@ class FakeCounters(Counters):
             raise self.error
 
 
-class _FakeClock(ClusterClock):
-    """A cluster clock that always reports the time of the test's `now` function."""
+class _FakeClock(NodeClock):
+    """A clock that always reports the time of the test's `now` function."""
 
     def __init__(self, now: Callable[[], float], raise_if_failing: Callable[[], None]) -> None:
         self.offset = 0.0

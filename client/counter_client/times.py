@@ -7,7 +7,7 @@ from datetime import date, datetime, timezone
 from functools import lru_cache
 
 DAY_S = 86_400
-MAX_CLOCK_LEAD_S = 60  # how far an exact time may be ahead of the cluster's
+MAX_CLOCK_LEAD_S = 60  # how far an exact time may be ahead of a node's clock
 
 # An aware datetime, a date, Unix time, or a string such as "2026-11", "2026-11-03" or
 # "2026-11-03T10:00:00Z".

@@ -319,7 +319,7 @@ def test_a_retry_keeps_its_time_when_the_cluster_clock_moves():
 
 
 def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(monkeypatch):
-    """Under gevent, a process can fork while the sender is waiting for the cluster time."""
+    """Under gevent, a process can fork while the sender is waiting for a node's time."""
     write = Mock()
     fake_os = Mock(getpid=lambda: "parent")
     monkeypatch.setattr("counter_client.buffer.os", fake_os)

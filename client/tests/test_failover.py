@@ -20,7 +20,8 @@ from counter_client import (
     Unreachable,
 )
 from counter_client.testing import run_node
-from counter_client.transport.node import ConnectionOptions, Node, Request
+from counter_client.transport.node import Node, Request
+from counter_client.transport.settings import ConnectionOptions
 from scripted_node import (
     COUNTED,
     CUT,

@@ -1,4 +1,4 @@
-"""Late events (`?at=`), Retry-After for windows, and the cluster time."""
+"""Late events (`?at=`), Retry-After for windows, and the node's time."""
 
 import pytest
 

@@ -19,8 +19,9 @@ from click.shell_completion import CompletionItem
 
 from ..client import Counters
 from ..results import Count, CounterError
-from ..transport.node import log, read_token
+from ..transport.node import log
 from ..transport.sessions import new_key
+from ..transport.settings import read_token
 
 MAX_COMPLETIONS = 1000
 COMPLETION_TIMEOUT_S = 1.0
@@ -56,6 +57,7 @@ class Invocation:
     debug: bool = False
     quiet: bool = False
     is_writing: bool = False
+    progress: str = ""  # what a command of several writes has done so far: "deleting 2 of 5 ..."
 
     def connect(self, writing: bool = False) -> Counters:
         """Return a client that is closed when the command ends."""

@@ -1,19 +1,15 @@
 """Sends one request to one node and classifies the outcome."""
 
-import contextlib
 import enum
 import json
 import logging
 import math
-import re
 import shlex
-import ssl
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
-from urllib.parse import quote, unquote, urlencode, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 
 import urllib3
 from urllib3.exceptions import ClosedPoolError, HTTPError, ProtocolError, ReadTimeoutError
@@ -22,89 +18,13 @@ from ..results import Count
 from .connection import CSV, EVENT_STREAM, ConnectError, Pool, TlsPool
 from .process import ProcessLocal
 from .sessions import SessionPool
+from .settings import HEADER_VALUE, ConnectionOptions
 
 log = logging.getLogger("counter_client")
 
 COOLDOWN_S = 5.0  # after a failure, a node is tried last for this long
 SERVER_WAIT_MARGIN = 1.5  # a node that is asked to wait N seconds may take 1.5 N to respond
 MAX_IDLE_CONNECTIONS = 128
-HEADER_VALUE = re.compile(r"[!-~]*")
-SERVER_URL = re.compile(r"(?:(?P<scheme>\w+)://)?(?:(?P<credentials>.*)@)?(?P<location>.*)")
-
-
-def read_token(path: str) -> str:
-    """Return the API token stored in a file. Raises OSError if there is none."""
-    try:
-        content = Path(path).read_bytes()
-    except OSError as error:
-        raise OSError(f"cannot read the token file {path}: {error.strerror}") from None
-    token = content.decode("utf-8-sig", errors="replace").strip()
-    if not token:
-        raise OSError(f"the token file {path} is empty; write the token into it")
-    if not HEADER_VALUE.fullmatch(token):
-        raise OSError(
-            f"the token file {path} must contain one token and nothing else, as ASCII text;"
-            " copy the token from a line of the node's --token-file"
-        )
-    return token
-
-
-def parse_server(text: str) -> tuple[str, str]:
-    """Split "http://:TOKEN@host:8080" into a URL that is safe to log and the token, if any.
-
-    Raises:
-        ValueError: The URL is invalid. The message omits it, as it may contain a token.
-    """
-    if match := SERVER_URL.fullmatch(text.strip()):
-        url = f"{match['scheme'] or 'http'}://{match['location']}".rstrip("/")
-        user, _, password = (match["credentials"] or "").partition(":")
-        if _is_http_url(url):
-            return url, unquote(password or user)
-    raise ValueError("invalid server URL; expected one such as http://box1:8080")
-
-
-def _is_http_url(url: str) -> bool:
-    try:
-        parts = urllib3.util.parse_url(url)
-    except ValueError:
-        return False
-    return (
-        "://" in url and parts.scheme in ("http", "https") and bool(parts.host) and not parts.query
-    )
-
-
-@dataclass(frozen=True)
-class ConnectionOptions:
-    """The credentials and settings that apply to every node."""
-
-    token: str = field(repr=False)
-    ca_file: str | None
-    cert: tuple[str, str] | None
-    connect_timeout: float
-
-    def __post_init__(self) -> None:
-        if not HEADER_VALUE.fullmatch(self.token):
-            raise ValueError("the token must consist of visible ASCII characters")
-
-    def tls_context(self) -> ssl.SSLContext:
-        """Load the certificates. Raises OSError if a file is missing or invalid."""
-        with _explain_tls_errors(f"the CA file {self.ca_file}", "certificates"):
-            context = ssl.create_default_context(cafile=self.ca_file)
-        if self.cert is not None:
-            files = f"{self.cert[0]} and {self.cert[1]}"
-            with _explain_tls_errors(files, "a certificate and its key"):
-                context.load_cert_chain(*self.cert)
-        return context
-
-
-@contextlib.contextmanager
-def _explain_tls_errors(files: str, expected: str) -> Iterator[None]:
-    try:
-        yield
-    except ssl.SSLError:
-        raise OSError(f"cannot use {files}: expected {expected} in PEM format") from None
-    except OSError as error:
-        raise type(error)(f"cannot read {files}: {error.strerror}") from None
 
 
 @dataclass(frozen=True)

@@ -17,9 +17,10 @@ from ..results import (
     Refused,
     Unreachable,
 )
-from .node import ConnectionOptions, Node, Outcome, Request, Response
+from .node import Node, Outcome, Request, Response
 from .process import ProcessLocal
 from .sessions import Session, new_key, replica_of
+from .settings import ConnectionOptions
 
 INITIAL_BACKOFF_S = 0.05
 MAX_BACKOFF_S = 1.0
@@ -35,11 +36,11 @@ KEY_PROBLEMS = {"/problems/key-too-old", "/problems/key-reused", "/problems/sess
 jitter = random.SystemRandom()
 
 
-class ClusterClock:
-    """Tracks cluster time as an offset from the monotonic clock.
+class NodeClock:
+    """Tracks a node's clock as an offset from this host's monotonic clock.
 
-    Idempotency keys and event times use cluster time, so they are valid even on a host whose
-    wall clock is wrong.
+    Idempotency keys and event times use it, so they are valid even if this host's wall clock
+    is wrong.
     """
 
     def __init__(self, call: Callable[[Request, float], Response]) -> None:
@@ -50,7 +51,7 @@ class ClusterClock:
         self._synced_at = -math.inf
 
     def now(self) -> float:
-        """Return the estimated cluster time as Unix time, without blocking."""
+        """Return the node's estimated Unix time, without blocking."""
         return self.monotonic() + self.offset
 
     def sync(self, ends_at: float, force: bool = False) -> None:
@@ -80,7 +81,7 @@ class Router:
         connect_deadline: float,
         discover: bool,
     ) -> None:
-        self.clock = ClusterClock(self.call)
+        self.clock = NodeClock(self.call)
         self._options = options
         self._timeout = timeout
         self._connect_deadline = connect_deadline

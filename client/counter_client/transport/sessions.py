@@ -9,6 +9,8 @@ session may therefore advance only if its request was counted at home or not at 
 other case it is abandoned, and its last key remains valid for retries.
 """
 
+import hashlib
+import re
 import secrets
 import threading
 import time
@@ -17,6 +19,7 @@ from dataclasses import dataclass, field, replace
 
 MAX_IDLE_SESSIONS = 1024  # per node
 REPLICA_LENGTH = len("00000000-0000-8000")
+TIMED_KEY = re.compile(r"timed:[0-9a-f]{32}/([0-9]{1,12})")
 
 
 def new_key(now: float | None = None) -> str:
@@ -28,6 +31,19 @@ def new_key(now: float | None = None) -> str:
         now: The Unix time to embed. Defaults to the local clock.
     """
     return f"timed:{secrets.token_hex(16)}/{int(time.time() if now is None else now)}"
+
+
+def part_key(key: str, index: int) -> str:
+    """Return the key for one part of a split batch: KEY, KEY.1, KEY.2 and so on.
+
+    The parts of a timed key get timed keys, or nodes would not check their age.
+    """
+    if index == 0:
+        return key
+    numbered = f"{key}.{index}"
+    if timed := TIMED_KEY.fullmatch(key):
+        return f"timed:{hashlib.sha256(numbered.encode()).hexdigest()[:32]}/{timed[1]}"
+    return numbered
 
 
 def replica_of(increment_id: str) -> str:
