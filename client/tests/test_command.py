@@ -103,6 +103,15 @@ def test_delete_by_prefix_needs_confirmation(run, monkeypatch, answer, flags, le
     assert len(run("ls", "drafts").stdout.splitlines()) == left + 1
 
 
+def test_delete_by_prefix_says_how_far_it_got(run, scripted_node):
+    listings = [response(200, {"counts": each, "next": None}) for each in ({"a": 1, "b": 1}, {})]
+    node = scripted_node(*listings, COUNTED, response(507))
+    status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", node)
+    assert status == 75
+    assert "stopped after deleting 1 of 2 counters" in errors
+    assert "to retry safely, run: counter delete --prefix x" in errors
+
+
 def test_json_has_the_id(run):
     details = json.loads(run("incr", "json", "--json", "--acks", 1).stdout)
     assert details.pop("id")

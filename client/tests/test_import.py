@@ -97,6 +97,47 @@ def test_interrupted_import_resumes(run, load, monkeypatch):
     assert run("sum", "part/").stdout == "1200\n"
 
 
+def test_import_that_fills_the_node_says_how_far_it_got(load):
+    with run_node("--max-counters", "1100") as url:
+        lines = [f"full/{number},1" for number in range(600)]
+        status, _, errors = load(*lines, options=["--servers", url])
+    assert status == 75
+    assert "--max-counters" in errors
+    assert "stopped after importing 500 of 600 rows" in errors
+    assert "to retry safely, run: counter import" in errors
+
+
+@pytest.mark.parametrize("selection", [["gone/a@24h"], ["--prefix", "gone/a", "--yes"]])
+def test_deleted_counter_can_be_imported_again(run, load, counter_node, monkeypatch, selection):
+    monkeypatch.setenv("COUNTER_SERVERS", counter_node)
+
+    def load_both_sources():
+        for source in ("x", "y"):
+            load(f"gone/a@1d:90,{TODAY},5", "gone/b,7", options=["--source", source])
+
+    load_both_sources()
+    run("delete", *selection)
+    run("incr", "gone/a@1d", 100)
+    load_both_sources()
+    assert run("ls", "gone/").stdout == "gone/a@1d:90\t110\ngone/b\t14\n"
+
+
+def test_replayed_deletion_does_not_make_an_import_count_twice(run, load):
+    for _ in range(2):
+        run("delete", "replayed", "--key", "delete-replayed")
+        load("replayed,5")
+    assert run("get", "replayed").stdout == "5\n"
+
+
+def test_import_explains_how_to_restore_a_counter_deleted_elsewhere(run, load, shared_node):
+    load("elsewhere,5")
+    requests.delete(f"{shared_node}/count/elsewhere")
+    assert "`counter delete elsewhere`" in load("elsewhere,5").stderr
+    run("delete", "elsewhere")
+    assert load("elsewhere,5").stderr == ""
+    assert run("get", "elsewhere").stdout == "5\n"
+
+
 def test_simultaneous_imports_count_once(run, load, monkeypatch):
     increment_many = Counters.increment_many
 

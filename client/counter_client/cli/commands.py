@@ -16,6 +16,7 @@ from click.shell_completion import (
 
 from .. import __version__
 from ..results import CounterError, MayHaveCounted, NotSafeYet, Unreachable
+from .ledger import Twins
 from .options import (
     NAME,
     ExitStatus,
@@ -38,7 +39,7 @@ Exit status:
   3    `status` found a problem
   4    counted, but --acks or --durable timed out
   69   no node was reachable; nothing was counted
-  75   possibly counted; the error shows a command that retries safely
+  75   possibly or partly counted; the error shows how to retry safely
   130  interrupted; writes show the same command as for 75
 
 \b
@@ -50,7 +51,6 @@ Environment (options take precedence):
 ERROR_STATUSES: dict[type[CounterError], ExitStatus] = {
     NotSafeYet: ExitStatus.NOT_SAFE_YET,
     Unreachable: ExitStatus.UNREACHABLE,
-    MayHaveCounted: ExitStatus.MAY_HAVE_COUNTED,
 }
 
 
@@ -143,10 +143,13 @@ def reset(invocation: Invocation, name: str, to: int, at: str | None, key: str |
 def delete(
     invocation: Invocation, name: str | None, key: str | None, prefix: str | None, yes: bool
 ) -> int:
-    """Erase counters with all their windows."""
+    """Erase counters with all their windows, and the record of their imports."""
     if name and not prefix:
         key = key or invocation.generate_key()
-        invocation.connect(writing=True).delete(name, key=key)
+        counters = invocation.connect(writing=True)
+        if not counters.delete(name, key=key).replayed:  # or it may have been imported since
+            invocation.progress = "deleting the counter, but not the record of its imports"
+            Twins(counters).delete(name)
         return ExitStatus.OK
     if name or key or not prefix:  # an empty prefix is more likely an unset variable than a wish
         raise click.UsageError("delete takes either NAME [--key KEY] or a non-empty --prefix")
@@ -154,8 +157,11 @@ def delete(
     if names and not yes and not confirm_deletion(names):
         return ExitStatus.REFUSED
     counters = invocation.connect(writing=True)
-    for name in names:
+    twins = Twins(counters)
+    for number, name in enumerate(names, start=1):
         counters.delete(name)
+        invocation.progress = f"deleting {number:,} of {len(names):,} counters"
+        twins.delete(name)
     with tolerate_output_errors():
         click.echo(f"counters deleted: {len(names):,}")
     return ExitStatus.OK
@@ -240,9 +246,12 @@ def run(arguments: list[str] | None = None) -> int:
         return int(result or ExitStatus.OK)
     except CounterError as error:
         report(error)
-        if isinstance(error, MayHaveCounted):
+        if invocation.progress:
+            report(f"stopped after {invocation.progress}")
+        if invocation.progress or isinstance(error, MayHaveCounted):
             report(f"to retry safely, run: {invocation.retry_command()}")
-        elif isinstance(error, Unreachable):
+            return ExitStatus.MAY_HAVE_COUNTED
+        if isinstance(error, Unreachable):
             report("specify a node with --servers or COUNTER_SERVERS")
         return ERROR_STATUSES.get(type(error), ExitStatus.REFUSED)
     except click.ClickException as error:

@@ -3,7 +3,8 @@
 An import adds to counters that applications may be incrementing too, so their values do not
 tell what has been imported, and idempotency keys expire. Each imported counter therefore has a
 twin under ".imported/", which nodes leave out of listings. One atomic batch adds to both, and
-an import adds only the difference between the file and the twins.
+an import adds only the difference between the file and the twins. `counter delete` erases a
+counter's twins, so that it can be imported again.
 """
 
 import collections
@@ -91,6 +92,21 @@ class Ledger:
             pairs = ({name: n, twin_name(self._prefix, name): n} for name, n in amounts)
             for batch in pack_batches(pairs):
                 yield at, batch
+
+
+class Twins:
+    """The twins of all counters, from every source, as listed when this object is created."""
+
+    def __init__(self, counters: Counters) -> None:
+        self._counters = counters
+        self._by_digest = collections.defaultdict(list)
+        for twin, _ in counters.counts(LEDGER_PREFIX):
+            self._by_digest[twin.rpartition("/")[2].partition("@")[0]].append(twin)
+
+    def delete(self, name: str) -> None:
+        """Erase the twins of a deleted counter. If it still existed, it would be added twice."""
+        for twin in self._by_digest[digest(series_name(name))]:
+            self._counters.delete(twin)
 
 
 @lru_cache(maxsize=100_000)

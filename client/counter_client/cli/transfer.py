@@ -4,8 +4,9 @@ import collections
 import contextlib
 import csv
 import io
+import shlex
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import lru_cache
 from typing import Any, BinaryIO
 
@@ -59,17 +60,34 @@ def import_counts(invocation: Invocation, file: BinaryIO, dry_run: bool, source:
         click.echo("\n".join(problems), err=True)
         return ExitStatus.REFUSED
 
-    counts = select_retained(rows, add_retentions(counters, names), now)
+    existing = [name for name, _ in counters.counts(fresh=True)]
+    counts = select_retained(rows, add_retentions(names, existing), now)
     ledger = Ledger(counters, source)
     imported = ledger.read(counts)
+    warn_if_deleted(imported, existing)
     if not dry_run:
         changes = sum(count != imported[slot] for slot, count in counts.items())
-        hidden = invocation.quiet or not sys.stderr.isatty()
-        with click.progressbar(length=changes, file=sys.stderr, hidden=hidden) as progress:
-            ledger.add(counts, imported, progress.update)
+        with track_progress(invocation, changes) as on_progress:
+            ledger.add(counts, imported, on_progress)
     with tolerate_output_errors():
         print_summary(counts, imported, verb="would add" if dry_run else "added")
     return ExitStatus.OK
+
+
+@contextlib.contextmanager
+def track_progress(invocation: Invocation, total: int) -> Iterator[Callable[[int], None]]:
+    """Yield a function that counts imported rows, for a progress bar and for error messages."""
+    hidden = invocation.quiet or not sys.stderr.isatty()
+    done = 0
+
+    def advance(rows: int) -> None:
+        nonlocal done
+        done += rows
+        invocation.progress = f"importing {done:,} of {total:,} rows"
+        bar.update(rows)
+
+    with click.progressbar(length=total, file=sys.stderr, hidden=hidden) as bar:
+        yield advance
 
 
 def decode_csv(content: bytes) -> str:
@@ -132,23 +150,26 @@ def parse_start(text: str, spec: WindowSpec, now: float) -> int:
 
 def check_names(counters: Counters, names: Collection[str]) -> Iterator[str]:
     """Ask the cluster about unusual names, and yield a message for each that it rejects."""
-    one_per_suffix = {name.partition("@")[1:]: name for name in names}.values()
-    for name in sorted(names):
-        base = name.partition("@")[0]
-        if name in one_per_suffix or not base or escape_name(base) != base:
-            try:
-                counters.count(name)
-            except Refused as error:
-                yield f"{name}: {error.detail}"
+    bases = {name: name.partition("@")[0] for name in names}
+    with_unusual_base = {
+        name for name, base in bases.items() if not base or escape_name(base) != base
+    }
+    examples_by_suffix = {name.removeprefix(base): name for name, base in bases.items()}
+    one_of_each_suffix = set(examples_by_suffix.values())
+    for name in sorted(with_unusual_base | one_of_each_suffix):
+        try:
+            counters.count(name)
+        except Refused as error:
+            yield f"{name}: {error.detail}"
 
 
-def add_retentions(counters: Counters, names: Collection[str]) -> dict[str, str]:
+def add_retentions(names: Collection[str], existing: Iterable[str]) -> dict[str, str]:
     """Map each name to one with the KEEP that a write would use: the longest known."""
     keeps: dict[str, list[int]] = collections.defaultdict(list)
     for name in names:
         if (spec := window_spec(name)) and spec.keep:
             keeps[series_name(name)].append(spec.keep)
-    for name, _ in counters.counts(fresh=True):
+    for name in existing:
         if spec := window_spec(name):
             keeps[series_name(name)].append(spec.keep or DEFAULT_KEEP)
 
@@ -177,6 +198,15 @@ def select_retained(rows: Counts, full_names: dict[str, str], now: float) -> Cou
             f"skipping {len(expired):,} of {len(rows):,} rows as too old, e.g. for {expired[0]}"
         )
     return counts
+
+
+def warn_if_deleted(imported: Counts, existing: Iterable[str]) -> None:
+    """Point out counters that were deleted without their twins, such as in the dashboard."""
+    names = {slot.name for slot, count in imported.items() if count}
+    if deleted := set(map(series_name, names)) - set(map(series_name, existing)):
+        command = shlex.join(["counter", "delete", min(deleted)])
+        report(f"skipping the old rows of counters deleted since their import: {len(deleted):,}")
+        report(f"to restore one, run a command such as `{command}` and import again")
 
 
 def print_summary(counts: Counts, imported: Counts, verb: str) -> None:
