@@ -3,9 +3,12 @@
 import {capitalize} from "dashboard/format.js";
 
 const TOKEN_KEY = "counter-token";
+const DEFAULT_KEEP = 60;
 const WRITE_TIMEOUT_MS = 10_000;
 const REST_PER_WORK = 30; // a poller keeps the node busy for at most about 3% of the time
 
+export const DEFAULT_NAME = "default";
+export const PLAIN_WINDOW = "none";
 export const NO_RESPONSE = 0;
 export const getToken = () => sessionStorage.getItem(TOKEN_KEY) ?? "";
 
@@ -27,13 +30,14 @@ export async function request(path, query = {}, options = {}) {
   const headers = getToken() ? {Authorization: `Bearer ${getToken()}`} : {};
   const parameters = String(new URLSearchParams(query)).replaceAll("+", "%20");
   const url = parameters ? `${path}?${parameters}` : path;
-  const fail = () => { throw new ApiError(NO_RESPONSE, "the node did not respond"); };
+  const doubt = options.method ? ", but the change may have been made" : "";
+  const fail = () => { throw new ApiError(NO_RESPONSE, `the node did not respond${doubt}`); };
   const response = await fetch(url, {headers, ...options}).catch(fail);
   const body = await response.text().catch(fail);
   if (response.ok) return body;
   const isFromNode = response.headers.get("Content-Type")?.includes("problem+json");
   if (isFromNode) throw new ApiError(response.status, JSON.parse(body).detail);
-  throw new ApiError(NO_RESPONSE, `a proxy responded with status ${response.status}`);
+  throw new ApiError(NO_RESPONSE, `a proxy responded with status ${response.status}${doubt}`);
 }
 
 /** Send a request that changes something. Throws ApiError. */
@@ -47,78 +51,69 @@ export function parseJson(text) {
   return JSON.parse(text, (_, value, token) => isTooLarge(value) ? BigInt(token.source) : value);
 }
 
-/**
- * Runs a task repeatedly while the tab is visible. The longer the node takes to answer the
- * task's requests, the longer the pause between runs.
- */
-export class Poller {
-  #options;
-  #timer = null;
-  #currentRun = new AbortController();
-  #lastWorkMs = 0;
-  #fastestMs = Infinity; // approximates the network's share of each response time
+/** Split a name such as "visits@1d:400". The `name` that is returned has no retention. */
+export function parseName(text) {
+  const [base, suffix] = text.split("@");
+  const [window = PLAIN_WINDOW, keep = DEFAULT_KEEP] = suffix?.split(":") ?? [];
+  return {name: suffix ? `${base}@${window}` : base, base, window, keep: Number(keep)};
+}
 
-  /** `task` is called with `get(path, query)`, which is like request() but can be cancelled. */
-  constructor({task, onError, minPauseMs, timeoutMs = 30_000}) {
-    this.#options = {task, onError, minPauseMs, timeoutMs};
-  }
+/**
+ * Return {restart, stop} for a task that repeats while the tab is visible. The longer its requests
+ * take, the longer the pause between runs. It sends them with its argument, `get(path, query)`.
+ */
+export function createPoller({task, onError, minPauseMs, maxPauseMs, timeoutMs}) {
+  let timer = null;
+  let currentRun = new AbortController();
+  let lastWorkMs = 0;
+  let fastestMs = Infinity; // approximates the network's share of each response time
 
   /** Run the task now, cancelling a run that is under way. In a hidden tab, just stop. */
-  async restart() {
-    this.stop();
+  async function restart() {
+    stop();
     if (document.hidden) return;
-    const {task, onError, minPauseMs, timeoutMs} = this.#options;
-    const run = this.#currentRun = new AbortController();
+    const run = currentRun = new AbortController();
     let workMs = 0;
 
     const get = async (path, query) => {
       const startedAt = performance.now();
       const signal = AbortSignal.any([run.signal, AbortSignal.timeout(timeoutMs)]);
-      const body = await request(path, query, {signal});
-      const elapsedMs = performance.now() - startedAt;
-      this.#fastestMs = Math.min(this.#fastestMs, elapsedMs);
-      workMs += elapsedMs - this.#fastestMs;
+      const addWork = () => { workMs += performance.now() - startedAt; };
+      const body = await request(path, query, {signal}).finally(addWork);
+      fastestMs = Math.min(fastestMs, performance.now() - startedAt);
+      workMs -= fastestMs;
       return body;
     };
 
-    try {
-      await task(get);
-    } catch (error) {
+    await task(get).catch(error => {
       if (!(error instanceof ApiError)) reportError(error);
       else if (!run.signal.aborted) onError(error);
-    }
+    });
     if (run.signal.aborted) return;
-    const restMs = REST_PER_WORK * Math.min(workMs, this.#lastWorkMs); // ignores a single hiccup
-    this.#lastWorkMs = workMs;
-    this.#timer = setTimeout(() => this.restart(), Math.max(minPauseMs, restMs));
+    const restMs = REST_PER_WORK * Math.min(workMs, lastWorkMs); // ignores a single hiccup
+    lastWorkMs = workMs;
+    timer = setTimeout(restart, Math.min(Math.max(minPauseMs, restMs), maxPauseMs));
   }
 
-  stop() {
-    clearTimeout(this.#timer);
-    this.#currentRun.abort();
+  function stop() {
+    clearTimeout(timer);
+    currentRun.abort();
   }
+
+  return {restart, stop};
 }
 
-/** What the caller's token permits, from the response to GET /permissions. */
-export class Permissions {
-  constructor({read, write, count}) {
-    Object.assign(this, {read, write, count});
-  }
+/** Return what the caller's token permits, with a test for each action. Throws ApiError. */
+export async function loadPermissions() {
+  const {read, write, count} = JSON.parse(await request("permissions"));
+  const mayRead = name => read.some(prefix => name.startsWith(prefix));
+  const mayWrite = name => write.some(prefix => name.startsWith(prefix));
+  const mayCount = name => mayWrite(name) || count.some(rule => matchesRule(name, rule));
+  return {read, write, count, mayRead, mayWrite, mayCount};
+}
 
-  mayRead(name) {
-    return this.read.some(prefix => name.startsWith(prefix));
-  }
-
-  mayWrite(name) {
-    return this.write.some(prefix => name.startsWith(prefix));
-  }
-
-  /** Return whether the caller may add 1 to a counter. */
-  mayCount(name) {
-    const [base, width] = name.split("@");
-    return this.mayWrite(name) || this.count.some(line => {
-      const [prefix, window] = line.split("@");
-      return base.startsWith(prefix) && width === window?.split(":")[0];
-    });
-  }
+/** Return whether a name matches a token's `count` rule, such as "shop/@1d:400". */
+function matchesRule(name, rule) {
+  const {base: prefix, window} = parseName(rule);
+  return name.startsWith(prefix) && parseName(name).window === window;
 }

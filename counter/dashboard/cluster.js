@@ -6,7 +6,6 @@ import {formatCount, formatDuration, formatList, pluralize} from "dashboard/form
 
 const LARGE_BACKLOG = 1000; // a busy, healthy peer is always a few increments behind
 const LARGE_SKEW_S = 1;
-const NEARLY_FULL = 0.8;
 const MAX_NAMED = 3;
 
 /** Return "healthy", "silent" or "dead". A silent peer has missed a heartbeat, but may recover. */
@@ -21,7 +20,6 @@ export class Cluster {
   #peers = [];
   #isOffline = false;
   #readinessProblem = null;
-  #limitProblem = null;
 
   constructor(permissions) {
     this.#mayForget = permissions.mayWrite("");
@@ -37,19 +35,6 @@ export class Cluster {
     this.#self = self;
     this.#peers = peers.sort((one, other) => one.address.localeCompare(other.address));
     this.#isOffline = false;
-    this.#show();
-  }
-
-  /** Check whether the node is close to one of its --max-* limits. */
-  async refreshLimits(get) {
-    const metrics = await get("metrics");
-    this.#limitProblem = null;
-    for (const [, resource, limit] of metrics.matchAll(/^counter_(\w+)_limit (\S+)$/gm)) {
-      const [, used] = new RegExp(`^counter_${resource} (\\S+)$`, "m").exec(metrics);
-      if (Number(used) < NEARLY_FULL * Number(limit)) continue;
-      const option = `--max-${resource.replaceAll("_", "-")}`;
-      this.#limitProblem = `This node is at ${Math.floor(100 * used / limit)}% of ${option}.`;
-    }
     this.#show();
   }
 
@@ -92,12 +77,10 @@ export class Cluster {
       return [`Cannot write the data file: ${data.error}. New increments are in memory only.`];
     }
     if (this.#readinessProblem) return [this.#readinessProblem];
-    if (failing.length > 0) {
-      const addresses = failing.map(peer => peer.address);
-      const names = failing.length > MAX_NAMED ? `${failing.length} nodes` : formatList(addresses);
-      return [`Cannot reach ${names}. Counting continues, but increments there may be missing.`];
-    }
-    return this.#limitProblem ? [this.#limitProblem] : [];
+    if (failing.length === 0) return [];
+    const addresses = failing.map(peer => peer.address);
+    const names = failing.length > MAX_NAMED ? `${failing.length} nodes` : formatList(addresses);
+    return [`Cannot reach ${names}. Counting continues, but increments there may be missing.`];
   }
 
   #createOwnRow() {

@@ -1,6 +1,7 @@
-// DOM helpers, and the page's one dialog.
+// DOM helpers and dialogs.
 
 export const byId = id => document.getElementById(id);
+export const cloneTemplate = id => byId(id).content.firstElementChild.cloneNode(true);
 
 /** Create an element. Strings among the children become text, never HTML. */
 export function create(tag, properties = {}, ...children) {
@@ -20,22 +21,29 @@ export function setChildren(parent, ...children) {
 }
 
 /**
- * Open the dialog. With an `action`, it has a button labelled `verb` that runs it, and stays open
- * if that fails. `fields` maps labels to form controls.
+ * Open a dialog. With an `action`, it has a button labelled `verb` that runs it. If that fails, the
+ * dialog shows why, even if it was closed meanwhile. `fields` maps labels to form controls.
  */
 export function openDialog({title, text, fields = {}, verb = "", action}) {
+  const dialog = cloneTemplate("dialog");
+  const find = selector => dialog.querySelector(selector);
   const labels = Object.entries(fields).map(([text, field]) => create("label", {}, text, field));
-  byId("dialog-title").textContent = title;
-  byId("dialog-text").textContent = text;
-  byId("dialog-fields").replaceChildren(...labels);
-  byId("dialog-error").textContent = "";
-  byId("confirm").textContent = verb;
-  byId("cancel").textContent = action ? "Cancel" : "Close";
-  byId("cancel").onclick = () => byId("dialog").close();
-  byId("dialog").onsubmit = event => {
-    event.preventDefault();
-    const showError = error => { byId("dialog-error").textContent = error.message; };
-    action().then(() => byId("dialog").close(), showError);
+  const show = error => {
+    find(".error").textContent = error?.message ?? "";
+    find(".confirm").disabled = false;
+    if (!dialog.open) document.body.appendChild(dialog).showModal();
   };
-  byId("dialog").showModal();
+  find("h2").textContent = dialog.ariaLabel = title;
+  find(".text").textContent = text;
+  find(".fields").append(...labels);
+  find(".confirm").textContent = verb;
+  find(".cancel").textContent = action ? "Cancel" : "Close";
+  find(".cancel").onclick = () => dialog.close();
+  dialog.onclose = () => dialog.remove();
+  dialog.onsubmit = event => {
+    event.preventDefault();
+    find(".confirm").disabled = true;
+    action().then(() => dialog.close(), show);
+  };
+  show();
 }

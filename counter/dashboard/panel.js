@@ -1,12 +1,12 @@
 // A reading's notes and chart and, if it is of one counter, the buttons that change that counter.
 
-import {getToken, write} from "dashboard/api.js";
+import {DEFAULT_NAME, NO_RESPONSE, getToken, write} from "dashboard/api.js";
 import {Chart} from "dashboard/chart.js";
-import {byId, create, openDialog, setChildren} from "dashboard/dom.js";
+import {cloneTemplate, create, openDialog, setChildren} from "dashboard/dom.js";
 import {formatCount} from "dashboard/format.js";
 
 export class Panel {
-  element = byId("panel").content.firstElementChild.cloneNode(true);
+  element = cloneTemplate("panel");
   #chart = new Chart(this.#find(".chart"));
   #permissions;
   #onChange;
@@ -27,7 +27,6 @@ export class Panel {
     const isCurrent = span?.includesNow ?? true;
     const mayAdd = counter && isCurrent && this.#permissions.mayCount(counter.name);
     const mayWrite = counter && this.#permissions.mayWrite(counter.name);
-    this.#find(".actions").hidden = !mayAdd && !mayWrite;
     this.#offer(".add", mayAdd, () => this.#add(counter));
     this.#offer(".set", mayWrite, () => this.#askToSet(counter, reading));
     this.#offer(".delete", mayWrite, () => this.#askToDelete(counter, reading));
@@ -39,8 +38,10 @@ export class Panel {
   }
 
   #add({name}) {
-    const showError = error => openDialog({title: "Could not add 1", text: error.message});
-    this.#write("POST", "increment", name).catch(showError);
+    this.#write("POST", "increment", name).catch(({status, message}) => {
+      const title = status === NO_RESPONSE ? "The +1 was not confirmed" : "Could not add 1";
+      openDialog({title, text: message});
+    });
   }
 
   #askToSet({name, base}, {span, bars}) {
@@ -98,7 +99,7 @@ function createWindowChoice(bars, {width, first, current}) {
 /** Return the shell command that adds 1 to a counter. */
 function formatCommand(name) {
   const path = encodeURIComponent(name).replace(/%2F|%40/g, decodeURIComponent);
-  const url = new URL(name === "default" ? "increment" : `increment/${path}`, location.href);
+  const url = new URL(name === DEFAULT_NAME ? "increment" : `increment/${path}`, location.href);
   const word = /[!'()*[]/.test(url) ? `'${url.href.replaceAll("'", "%27")}'` : url;
   return `curl -X POST ${word}${getToken() ? ' -H "Authorization: Bearer $TOKEN"' : ""}`;
 }

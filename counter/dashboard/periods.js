@@ -69,15 +69,15 @@ export class Width {
 
 const [DAYS, WEEKS, MONTHS] = ["1d", "1w", "1mo"].map(text => new Width(text));
 
-// A preset is `length` days, weeks or months, the last of which was `ago` before the current one.
+// A preset runs from its `first` to its `last` day, week or month. The current one is number 0.
 export const PRESETS = new Map([
-  ["today", {label: "Today", width: DAYS, length: 1, ago: 0}],
-  ["this-week", {label: "This week", width: WEEKS, length: 1, ago: 0}],
-  ["7-days", {label: "7 days", width: DAYS, length: 7, ago: 0}],
-  ["30-days", {label: "30 days", width: DAYS, length: 30, ago: 0}],
-  ["this-month", {label: "This month", width: MONTHS, length: 1, ago: 0}],
-  ["last-month", {label: "Last month", width: MONTHS, length: 1, ago: 1}],
-  ["12-months", {label: "12 months", width: MONTHS, length: 12, ago: 0}],
+  ["today", {label: "Today", unit: DAYS, first: 0, last: 0}],
+  ["this-week", {label: "This week", unit: WEEKS, first: 0, last: 0}],
+  ["7-days", {label: "7 days", unit: DAYS, first: -6, last: 0}],
+  ["30-days", {label: "30 days", unit: DAYS, first: -29, last: 0}],
+  ["this-month", {label: "This month", unit: MONTHS, first: 0, last: 0}],
+  ["last-month", {label: "Last month", unit: MONTHS, first: -1, last: -1}],
+  ["12-months", {label: "12 months", unit: MONTHS, first: -11, last: 0}],
 ]);
 
 export const formatIsoDate = time => new Date(time).toISOString().slice(0, 10);
@@ -92,11 +92,11 @@ export function parsePeriod(text, width, now) {
     return {preset: null, start: Math.min(...dates), end: Math.max(...dates) + DAY_MS};
   }
   const preset = PRESETS.has(text) ? text : width.defaultPreset;
-  const {width: unit, length, ago} = PRESETS.get(preset);
-  const stop = unit.indexAt(now) + 1 - ago;
+  const {unit, first, last} = PRESETS.get(preset);
+  const current = unit.indexAt(now);
   const endOfToday = DAYS.startOf(DAYS.indexAt(now) + 1);
-  const end = Math.min(unit.startOf(stop), endOfToday);
-  return {preset, start: unit.startOf(stop - length), end};
+  const end = Math.min(unit.startOf(current + last + 1), endOfToday);
+  return {preset, start: unit.startOf(current + first), end};
 }
 
 /**
@@ -113,6 +113,7 @@ export class Span {
     this.oldest = Math.max(0, this.current - keep);
     this.first = Math.max(wantedFirst, this.oldest);
     this.stop = width.indexAt(Math.min(period.end - 1, latest)) + 1;
+    this.isEmpty = this.first >= this.stop;
     this.includesNow = this.first <= this.current && this.current < this.stop;
 
     const startsEarly = width.startOf(this.first) < period.start;

@@ -1,11 +1,10 @@
 // The ranked list. A counter's detail opens inside its row.
 
+import {DEFAULT_NAME} from "dashboard/api.js";
 import {byId, create, setChildren} from "dashboard/dom.js";
 import {formatCount, pluralize} from "dashboard/format.js";
 import {MAX_ROWS} from "dashboard/report.js";
-import {createNameLinks, linkTo} from "dashboard/view.js";
-
-const NO_COUNTER = "@"; // not a name; without any, the default counter would open
+import {createLink, createNameLinks, linkTo, readView} from "dashboard/view.js";
 
 export class Ranking {
   #panel;
@@ -15,26 +14,28 @@ export class Ranking {
     this.#panel = panel;
   }
 
-  /** Show a report's counters. Unless `mayReorder`, rows stay put while the user is at them. */
-  show(report, mayReorder) {
-    const {counters, only} = report;
+  /** Show a report's counters. In the same view, rows stay put while the user is at them. */
+  show(report, isSameView) {
+    const {counters: ranked, opened, only} = report;
+    const counters = opened && !ranked.includes(opened) ? [...ranked, opened] : ranked;
     byId("ranking").hidden = counters.length === 0 || only !== null;
     showHeadings(report);
 
-    const isInUse = byId("rows").matches(":hover, :has(:focus-visible)");
-    const values = new Map(counters.map(counter => [counter.name, counter]));
-    const keptNames = isInUse && !mayReorder ? this.#rows.keys() : [];
-    const names = [...new Set([...keptNames, ...values.keys()])].filter(name => values.has(name));
-    this.#rows = new Map(names.map(name => [name, this.#rows.get(name) ?? createRow(name)]));
+    const names = counters.map(counter => counter.name);
+    const keepsOrder = isSameView && byId("rows").matches(":hover, :has(:focus-visible)");
+    const keptNames = keepsOrder ? [...this.#rows.keys()].filter(name => names.includes(name)) : [];
+    const toEntry = name => [name, this.#rows.get(name) ?? createRow(name)];
+    this.#rows = new Map([...new Set([...keptNames, ...names])].map(toEntry));
     arrange(byId("rows"), [...this.#rows.values()]);
 
     const largest = Math.max(1, ...counters.map(({value}) => Math.abs(Number(value))));
     for (const counter of counters) {
       const row = this.#rows.get(counter.name);
       row.style.setProperty("--share", Math.abs(Number(counter.value)) / largest);
+      row.classList.toggle("unranked", !ranked.includes(counter));
       fillRow(row, counter, report);
     }
-    if (report.opened) this.#showDetail(report);
+    if (opened) this.#showDetail(report);
     else this.#panel.element.remove();
   }
 
@@ -43,7 +44,8 @@ export class Ranking {
     const row = this.#rows.get(opened.name);
     if (row.contains(this.#panel.element)) return;
     row.append(this.#panel.element);
-    if (row.matches(":focus-within")) row.scrollIntoView({block: "nearest"});
+    const wasAskedFor = opened.name !== DEFAULT_NAME || row.matches(":focus-within");
+    if (wasAskedFor) row.scrollIntoView({block: "nearest"});
   }
 }
 
@@ -53,7 +55,7 @@ function createRow(name) {
   line.onclick = event => {
     if (event.target.matches("a")) return;
     button.focus({preventScroll: true});
-    location.replace(linkTo({counter: button.ariaExpanded === "true" ? NO_COUNTER : name}));
+    location.replace(linkTo({counter: readView().counter === name ? "" : name}));
   };
   return create("li", {}, line);
 }
@@ -72,12 +74,11 @@ function showHeadings({counters, summary: {size, span}}) {
   const isWhole = counters.length >= size;
   const title = isWhole ? pluralize(size, "counter") : `Top ${formatCount(counters.length)}`;
   const more = counters.length < MAX_ROWS
-    ? create("a", {href: linkTo({limit: counters.length * 4})}, "Show more")
+    ? createLink({limit: counters.length * 4}, {}, "Show more")
     : "Narrow the filter, or download the CSV, to see the rest.";
   setChildren(byId("ranking-title"), title);
   setChildren(byId("column"), String(span ?? "All time"));
-  setChildren(byId("more"), more);
-  byId("more").hidden = isWhole;
+  setChildren(byId("more"), isWhole ? "" : more);
 }
 
 /** Make `rows` the children of `list`, touching it only if they differ. */

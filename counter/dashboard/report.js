@@ -1,21 +1,20 @@
 // Loads the numbers for a view. Nothing here touches the page.
 //
 // A kind is {window, counters, keep, width, adjective}; plain counters have no `width`.
-// A counter is {name, base, keep, value}, such as "visits@1d", "visits", 400 and 7.
+// A counter is {name, base, window, keep, value}, such as "visits@1d", "visits", "1d", 400 and 7.
 // A reading is what one chart shows: {total, bars, notes, span}; plain counters have no `span`.
 // A bar is {value, label, tick, style}, and for a window also has its `index`.
 
-import {ApiError, parseJson} from "dashboard/api.js";
+import {ApiError, DEFAULT_NAME, PLAIN_WINDOW, parseJson, parseName} from "dashboard/api.js";
 import {formatDuration, pluralize} from "dashboard/format.js";
 import {Span, Width} from "dashboard/periods.js";
 
 export const MAX_ROWS = 1000;
 const DEFAULT_ROWS = 25;
-const DEFAULT_KEEP = 60;
-const DEFAULT_NAME = "default";
+const FEW_COUNTERS = 10;
 const CONTEXT_WINDOWS = 11;
 const LIVE_BARS = 60;
-const PLAIN = {window: "none", counters: 0, keep: 0, width: null, adjective: "plain"};
+const PLAIN = {window: PLAIN_WINDOW, counters: 0, keep: 0, width: null, adjective: "plain"};
 
 /** Return the kinds of counter that have a prefix, from the finest windows to none. */
 export async function loadKinds(get, prefix) {
@@ -27,10 +26,19 @@ export async function loadKinds(get, prefix) {
   }).sort((one, other) => length(one) - length(other));
 }
 
-/** Return the kind that the view names or, failing that, the most common one. */
-export function chooseKind(kinds, view) {
-  const [mostCommon] = kinds.toSorted((one, other) => other.counters - one.counters);
-  return kinds.find(kind => kind.window === view.window) ?? mostCommon ?? PLAIN;
+/** Return the kind that the view asks for, or else that of `shownWindow`, or else choose one. */
+export async function chooseKind(get, kinds, view, shownWindow) {
+  const find = window => kinds.find(kind => kind.window === window);
+  const namesCounter = view.counter !== "" && view.counter !== DEFAULT_NAME;
+  const implied = namesCounter ? parseName(view.counter).window : shownWindow;
+  const known = find(view.window) ?? find(implied);
+  if (known) return known;
+
+  // Someone who is trying things out wants the default counter. Among real data, it is a stray.
+  const [mostCommon = PLAIN] = kinds.toSorted((one, other) => other.counters - one.counters);
+  if (mostCommon.counters > FEW_COUNTERS) return mostCommon;
+  const hasDefault = await loadCounter(get, DEFAULT_NAME, view.prefix, PLAIN);
+  return hasDefault ? find(PLAIN.window) ?? PLAIN : mostCommon;
 }
 
 /**
@@ -43,60 +51,66 @@ export function chooseKind(kinds, view) {
  *   only          the counter, if there is just one
  *   opened        the counter whose detail is open, if any, with its reading in `detail`
  */
-export async function loadReport(get, view, {kind, period, now, history}) {
-  const {prefix} = view;
-  const readWindows = (prefix, keep) => {
-    const span = new Span(period, kind.width, keep, now);
-    return loadWindows(get, {prefix, window: kind.window}, span);
-  };
-  const summary = await (kind.width ? readWindows(prefix, kind.keep) : loadPlain(get, prefix));
-  const query = {prefix, window: kind.window, ...summary.span?.toQuery()};
-  const counters = await loadLargest(get, query, view.limit);
-  if (kind.counters === 0 && prefix === "") counters.push(parseCounter([DEFAULT_NAME, 0]));
-
-  // Counts change between two requests, so each counter's value is taken from only one of them.
-  if (counters.length === 1) counters[0].value = summary.total;
-  const only = kind.counters <= 1 && counters.length === 1 ? counters[0] : null;
-  const openedName = view.counter ?? DEFAULT_NAME;
-  const opened = only ? null : counters.find(counter => counter.name === openedName);
-  let detail = null;
-  if (kind.width && opened) {
-    detail = counters.length === 1 ? summary : await readWindows(opened.name, opened.keep);
-    opened.value = detail.total;
-  } else if (!kind.width) {
-    const sumKey = `${prefix}@`; // no plain counter has this name
-    if (summary.joining) history.clear(); // catching up would look like a burst of traffic
-    history.record([[sumKey, summary.total], ...counters.map(({name, value}) => [name, value])]);
-    summary.bars = history.listBars(sumKey);
-    if (opened) detail = {total: opened.value, bars: history.listBars(opened.name), notes: []};
-  }
-  return {kind, prefix, query, summary, counters, only, opened, detail};
-}
-
-async function loadLargest(get, query, wantedRows) {
-  const limit = Math.min(Math.max(parseInt(wantedRows) || 0, DEFAULT_ROWS), MAX_ROWS);
-  const {counts} = parseJson(await get("counts", {...query, order: "value", limit}));
-  // An object lists keys such as "404" first, whatever their order in the JSON.
-  const counters = Object.entries(counts).map(parseCounter);
-  return counters.sort((one, other) => Number(other.value) - Number(one.value));
-}
-
-function parseCounter([listedName, value]) {
-  const [base, suffix] = listedName.split("@");
-  const [width, keep = DEFAULT_KEEP] = suffix?.split(":") ?? [];
-  return {name: width ? `${base}@${width}` : base, base, keep: Number(keep), value};
-}
-
-async function loadPlain(get, prefix) {
-  const sum = parseJson(await get("sum", {prefix, window: PLAIN.window}));
-  return {total: sum.total, size: sum.counters, joining: sum.joining, notes: listCaveats(sum)};
-}
-
-async function loadWindows(get, filter, span) {
-  if (span.first >= span.stop) {
+export async function loadWindowedReport(get, view, kind, period, now) {
+  const span = new Span(period, kind.width, kind.keep, now);
+  if (span.isEmpty) {
     const oldest = span.width.formatWindows(span.oldest);
     throw new ApiError(400, `there is no history for this period; it runs from ${oldest} to now`);
   }
+  const summary = await loadWindows(get, {prefix: view.prefix, window: kind.window}, span);
+  const report = await loadList(get, view, kind, summary);
+  const {opened, counters} = report;
+  const ownSpan = opened && new Span(period, kind.width, opened.keep, now);
+  if (!opened || ownSpan.isEmpty) return {...report, opened: null};
+  const isWholeSum = counters.length === 1 && counters[0] === opened;
+  const filter = {prefix: opened.name, window: kind.window};
+  const detail = isWholeSum ? summary : await loadWindows(get, filter, ownSpan);
+  opened.value = detail.total;
+  return {...report, detail};
+}
+
+/** Like loadWindowedReport(), but the charts come from `history`, to which it adds a sample. */
+export async function loadPlainReport(get, view, kind, history) {
+  const sum = parseJson(await get("sum", {prefix: view.prefix, window: kind.window}));
+  const summary = {total: sum.total, size: sum.counters, notes: listCaveats(sum)};
+  const report = await loadList(get, view, kind, summary);
+  const {opened, counters} = report;
+  const total = {name: `${view.prefix}@`, value: sum.total}; // no plain counter has this name
+  if (sum.joining) history.clear(); // catching up would look like a burst of traffic
+  history.record([total, ...counters, ...opened ? [opened] : []]);
+  summary.bars = history.listBars(total.name);
+  const detail = opened && {total: opened.value, bars: history.listBars(opened.name), notes: []};
+  return {...report, detail};
+}
+
+/** Return a report without its `detail`. */
+async function loadList(get, {prefix, limit: rows, counter: name}, kind, summary) {
+  const query = {prefix, window: kind.window, ...summary.span?.toQuery()};
+  const limit = Math.min(Math.max(parseInt(rows) || 0, DEFAULT_ROWS), MAX_ROWS);
+  const counters = await loadCounters(get, {...query, order: "value", limit});
+  // Counts change between two requests, so each counter's value is taken from only one of them.
+  if (counters.length === 1) counters[0].value = summary.total;
+  const only = kind.counters <= 1 && counters.length === 1 ? counters[0] : null;
+  const listed = counters.find(counter => counter.name === name);
+  const opened = only ? null : listed ?? await loadCounter(get, name, prefix, kind);
+  return {kind, prefix, query, summary, counters, only, opened};
+}
+
+/** Return the counter with this name, provided that it has the prefix and is of the kind. */
+async function loadCounter(get, name, prefix, {window}) {
+  if (!name || !name.startsWith(prefix) || parseName(name).window !== window) return undefined;
+  const counters = await loadCounters(get, {prefix: name, window, limit: 1});
+  return counters.find(counter => counter.name === name);
+}
+
+async function loadCounters(get, query) {
+  const {counts} = parseJson(await get("counts", query));
+  // An object lists keys such as "404" first, whatever their order in the JSON.
+  const counters = Object.entries(counts).map(([name, value]) => ({...parseName(name), value}));
+  return counters.sort((one, other) => Number(other.value) - Number(one.value));
+}
+
+async function loadWindows(get, filter, span) {
   const sum = parseJson(await get("sum", {...filter, ...span.toQuery()}));
   const bars = sum.windows.map(window => createBar(window, span));
 
@@ -130,10 +144,9 @@ function listCaveats({incomplete, joining}) {
 export class LiveHistory {
   #samples = [];
 
-  /** Add a sample, given as [key, value] pairs. */
-  record(values) {
-    const sample = {time: Date.now() / 1000, values: new Map(values)};
-    this.#samples = [...this.#samples.slice(-LIVE_BARS), sample];
+  record(counters) {
+    const values = new Map(counters.map(({name, value}) => [name, value]));
+    this.#samples = [...this.#samples.slice(-LIVE_BARS), {time: Date.now() / 1000, values}];
   }
 
   /** Forget everything. After a pause, one bar would otherwise hold all that was missed. */
@@ -142,15 +155,15 @@ export class LiveHistory {
   }
 
   /** Return LIVE_BARS bars, each with the change from one sample to the next. */
-  listBars(key) {
+  listBars(name) {
+    const blank = {value: 0, style: "past"};
     const latest = this.#samples.at(-1).time;
-    return Array.from({length: LIVE_BARS}, (_, slot) => {
-      const before = this.#samples.at(slot - LIVE_BARS - 1)?.values.get(key);
-      const sample = this.#samples.at(slot - LIVE_BARS);
-      const after = sample?.values.get(key);
-      if (before === undefined || after === undefined) return {value: 0, style: "unseen"};
-      const age = sample.time === latest ? "now" : `${formatDuration(latest - sample.time)} ago`;
-      return {value: BigInt(after) - BigInt(before), label: age, tick: age, style: "past"};
+    const bars = this.#samples.slice(1).map(({time, values}, previous) => {
+      const before = this.#samples[previous].values.get(name);
+      if (before === undefined || !values.has(name)) return blank;
+      const age = time === latest ? "now" : `${formatDuration(latest - time)} ago`;
+      return {...blank, value: BigInt(values.get(name)) - BigInt(before), label: age, tick: age};
     });
+    return [...Array(LIVE_BARS - bars.length).fill(blank), ...bars];
   }
 }

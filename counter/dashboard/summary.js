@@ -4,7 +4,7 @@ import {request} from "dashboard/api.js";
 import {byId, create, openDialog, setChildren} from "dashboard/dom.js";
 import {capitalize, formatCount, pluralize} from "dashboard/format.js";
 import {formatIsoDate} from "dashboard/periods.js";
-import {createNameLinks, linkTo} from "dashboard/view.js";
+import {createLink, createNameLinks} from "dashboard/view.js";
 
 export function showSummary(report) {
   const total = formatCount(report.summary.total);
@@ -19,9 +19,8 @@ export function showSummary(report) {
 
 function createSubject({prefix, kind, only}) {
   if (!prefix) return only ? createNameLinks(only.base, kind) : [`All ${kind.adjective} counters`];
-  const href = linkTo({prefix: "", limit: "", counter: ""});
   const name = createNameLinks(only?.base ?? prefix, kind);
-  return [create("a", {href, className: "root"}, "All"), ...name, only ? "" : "…"];
+  return [createLink({prefix: ""}, {className: "root"}, "All"), ...name, only ? "" : "…"];
 }
 
 function describeCoverage({kind, only, summary: {size, span}}) {

@@ -18,7 +18,7 @@ def page(browser, tmp_path):
     """A desktop browser that downloads to `tmp_path`. The test fails if a script does."""
     from tests.dashboard.page import Page  # needs Selenium, which is optional
 
-    page = Page(browser)
+    page = Page(browser, tmp_path)
     page.set_layout(1280, "light")
     downloads = {"behavior": "allow", "downloadPath": str(tmp_path)}
     browser.execute_cdp_cmd("Browser.setDownloadBehavior", downloads)

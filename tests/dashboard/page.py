@@ -1,5 +1,7 @@
 """Drives the dashboard in Chromium, through Selenium."""
 
+import contextlib
+
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver import Keys
@@ -27,8 +29,9 @@ return [...document.querySelectorAll("body *")].filter(element => {
 class Page:
     """The dashboard in a browser. Methods that take a CSS selector wait for a match."""
 
-    def __init__(self, browser):
+    def __init__(self, browser, downloads=None):
         self.browser = browser
+        self.downloads = downloads
 
     def open(self, node, fragment=""):
         self.open_url(f"{node.url}/#{fragment}")
@@ -72,12 +75,12 @@ class Page:
         wait_until(lambda: self.read_all("#total") == [f"{total:,}"])
 
     def click(self, selector, text=""):
-        """Click the first visible match that contains `text`."""
+        """Click the first visible, enabled match that contains `text`."""
 
         def try_to_click():
             try:
                 for element in self.browser.find_elements(CSS, selector):
-                    if element.is_displayed() and text in element.text:
+                    if element.is_displayed() and element.is_enabled() and text in element.text:
                         element.click()
                         return True
             except StaleElementReferenceException:
@@ -87,6 +90,31 @@ class Page:
 
     def hover(self, selector):
         webdriver.ActionChains(self.browser).move_to_element(self.find(selector)).perform()
+
+    @contextlib.contextmanager
+    def hold_requests(self, pattern):
+        """Delay requests whose URL matches a pattern until the end of the block."""
+        self.browser.execute_cdp_cmd("Fetch.enable", {"patterns": [{"urlPattern": pattern}]})
+        try:
+            yield
+        finally:
+            self.browser.execute_cdp_cmd("Fetch.disable", {})
+
+    @contextlib.contextmanager
+    def fail_requests(self, pattern):
+        """Within the block, requests whose URL matches a pattern get no response."""
+        self.browser.execute_cdp_cmd("Network.enable", {})
+        self.browser.execute_cdp_cmd("Network.setBlockedURLs", {"urls": [pattern]})
+        try:
+            yield
+        finally:
+            self.browser.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+
+    def download(self):
+        """Download the CSV, and return its lines."""
+        self.click("#download")
+        [file] = wait_until(lambda: list(self.downloads.glob("*.csv")))
+        return wait_until(file.read_text).splitlines()
 
     def set_layout(self, width, scheme, height=900, scale=1):
         size = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}

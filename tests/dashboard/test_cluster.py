@@ -64,22 +64,43 @@ def test_dead_peer_can_be_forgotten(page, start_process):
     page.open(local.client)
     page.click("#health")
     page.click("#nodes button", "Forget")
-    page.click("#confirm")
+    page.click(".confirm")
     page.wait_for("#health", "1 node up")
 
 
-@pytest.mark.parametrize(
-    "options, problem",
-    [
-        ({"peers": (UNREACHABLE,)}, f"waiting for {UNREACHABLE}"),
-        ({"max_counters": 1}, "100% of --max-counters"),
-    ],
-)
-def test_banner_names_the_cause(page, start_node, options, problem):
-    node = start_node(**options)
+def test_banner_names_the_seed_that_the_node_waits_for(page, start_node):
+    node = start_node(peers=(UNREACHABLE,))
     node.post("/increment/orders")
     page.open(node)
-    page.wait_for("#problem", problem)
+    page.wait_for("#problem", f"waiting for {UNREACHABLE}")
+
+
+def test_old_numbers_are_marked_when_only_the_report_fails(page, node, axe):
+    node.post("/increment")
+    page.open(node)
+    with page.fail_requests("*/sum?*"):
+        page.wait_for("#stale", "out of date")
+        assert page.read("#total") == "1"
+        page.check_layouts(axe)
+    wait_until(lambda: not page.read_all("#stale"))
+
+
+COUNT_RUNS = """
+const done = arguments[0];
+import("dashboard/api.js").then(({createPoller}) => {
+  let runs = 0;
+  const pace = {minPauseMs: 0, maxPauseMs: 60_000, timeoutMs: 200};
+  const poller = createPoller({task: get => get("healthz"), onError: () => runs++, ...pace});
+  poller.restart();
+  setTimeout(() => done(runs), 1500);
+});
+"""
+
+
+def test_requests_that_time_out_slow_down_the_polling(page, node):
+    page.open(node)
+    with page.hold_requests("*/healthz"):
+        assert page.browser.execute_async_script(COUNT_RUNS) <= 2
 
 
 def test_doubted_clock_leaves_only_plain_counters_readable(page, node, monkeypatch):

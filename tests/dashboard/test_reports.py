@@ -114,12 +114,48 @@ def test_kinds_are_offered_instead_of_being_added_up(page, site):
     assert page.read("#coverage") == "All time Plain counter"
 
 
+def test_poll_does_not_change_the_kind(page, node):
+    node.post("/increment/orders")
+    page.open(node)
+    node.post("/increments", json={"a@1d": 5, "b@1d": 5})
+    page.wait_for("#kinds a", "Daily (2)")
+    assert page.read("#kinds [aria-current=true]") == "Plain (1)"
+
+
+def test_clicks_add_up_while_the_report_is_loading(page, site):
+    page.open(site)
+    with page.hold_requests("*/kinds?*"):
+        page.click("#presets a", "7 days")
+        page.click("#rows a", "views/")
+    page.wait_for_total(33)
+
+
 def test_long_list_grows_on_request(page, node):
     node.post("/increments", json={str(number): number for number in range(1, 100)})
     page.open(node)
     assert page.read_rows() == [f"{number} {number}" for number in range(99, 74, -1)]
     page.click("#more a")
     wait_until(lambda: len(page.read_rows()) == 99)
+
+
+# Downloading.
+
+
+def test_csv_covers_the_filter(page, site):
+    page.open(site, "prefix=views/blog/")
+    assert page.download() == [
+        "name,start,count",
+        f"views/blog/a@1d:400,{days_ago(0)}T00:00:00Z,2",
+        f"views/blog/b@1d:400,{days_ago(6)}T00:00:00Z,20",
+    ]
+
+
+def test_csv_is_never_that_of_the_previous_view(page, site):
+    page.open(site, "window=1mo")
+    with page.hold_requests("*/kinds?*"):
+        page.click("#presets a", "Last month")
+        page.find("#download").click()
+    assert [line.split(",")[-1] for line in page.download()] == ["count", "3000", "4000"]
 
 
 # Saying what a number covers.
@@ -181,6 +217,30 @@ def test_first_visit(page, cluster, axe):
     wait_until(lambda: cluster[2].count() == 3)
 
 
+def test_default_counter_comes_before_a_few_daily_ones(page, node):
+    node.post("/increments", json={"default": 2, "a@1d": 7, "b@1d": 12, "c@1d": 2})
+    page.open(node)
+    page.click("#summary .add")
+    page.wait_for_total(3)
+    assert page.read_all("#kinds a") == ["Daily (3)", "Plain (1)"]
+
+
+def test_stray_default_counter_does_not_hide_real_data(page, node):
+    node.post("/increments", json={"default": 2, **{f"{n}@1d": 1 for n in range(700)}})
+    page.open(node)
+    page.wait_for_total(700)
+
+
+def test_live_chart_leaves_out_what_it_did_not_see(page, site):
+    page.open(site, "window=none")
+    page.click("#kinds a", "Daily")
+    page.wait_for_total(133)
+    site.post("/increment/orders?amount=1000")
+    page.click("#kinds a", "Plain")
+    page.wait_for_total(1051)
+    assert page.read_all("#summary .scale span") == ["0", "1", "2"]
+
+
 def test_default_counter_is_open_among_others(page, node):
     node.post("/increments", json={"default": 1, "visits": 5})
     page.open(node)
@@ -203,6 +263,30 @@ def test_detail_opens_in_view_on_a_phone(page, node):
     assert 0 <= box["top"] < box["bottom"] <= 700
 
 
+def test_quick_second_click_closes_the_detail(page, site):
+    page.open(site)
+    with page.hold_requests("*/kinds?*"):
+        page.click(".value", "111")
+        page.click(".value", "111")
+    assert page.browser.current_url.endswith("#counter=")
+
+
+def test_detail_stays_open_when_its_counter_leaves_the_list(page, node):
+    node.post("/increment/small")
+    node.post("/increment/large?amount=5")
+    page.open(node, "counter=small")
+    node.post("/increments", json={str(number): 2 for number in range(30)})
+    page.wait_for("#ranking-title", "Top 25")
+    assert page.read("li:has(.panel) .line") == "small 1"
+
+
+def test_link_opens_a_counter_outside_the_list(page, node):
+    node.post("/increments", json={str(number): 1 for number in range(40)})
+    node.post("/increments", json={f"user/{number}@1d": number for number in range(1, 31)})
+    page.open(node, "counter=user/2@1d")
+    assert page.read("li:has(.panel) .line") == "user/2 2"
+
+
 def test_rows_do_not_move_under_the_pointer(page, node):
     node.post("/increments", json={"orders": 5, "views": 3})
     page.open(node)
@@ -218,9 +302,9 @@ def test_one_window_is_set_after_a_confirmation(page, site, axe):
     page.open(site, "period=7-days&counter=views/home@1d")
     page.click("#rows .set")
     page.check_layouts(axe)
-    page.click("#dialog option", ": 10")
-    page.find("#dialog input").send_keys("1,000")
-    page.click("#confirm")
+    page.click("dialog option", ": 10")
+    page.find("dialog input").send_keys("1,000")
+    page.click(".confirm")
     page.wait_for_total(1023)
     assert site.count(f"views/home@1d?at={days_ago(6)}") == 1000
     assert site.count("views/home@1d") == 1
@@ -229,10 +313,10 @@ def test_one_window_is_set_after_a_confirmation(page, site, axe):
 def test_counter_is_deleted_after_a_confirmation(page, site):
     page.open(site, "counter=views/home@1d")
     page.click("#rows .delete")
-    page.click("#cancel")
+    page.click(".cancel")
     assert site.count("views/home@1d") == 1
     page.click("#rows .delete")
-    page.click("#confirm")
+    page.click(".confirm")
     page.wait_for_total(22)
     assert page.read_rows() == ["views/blog/b 20", "views/blog/a 2"]
 
@@ -241,7 +325,38 @@ def test_rejected_write_is_explained(page, node):
     node.post("/increment/orders")
     page.open(node)
     page.click(".set")
-    page.find("#dialog input").send_keys("9" * 30)
-    page.click("#confirm")
-    assert page.read("#dialog-error")
+    page.find("dialog input").send_keys("9" * 30)
+    page.click(".confirm")
+    assert page.read("dialog .error")
     assert node.count("orders") == 1
+
+
+def test_plain_counter_is_deleted(page, node):
+    node.post("/increments", json={"orders": 5, "views": 3})
+    page.open(node, "counter=orders")
+    page.click("#rows .delete")
+    page.click(".confirm")
+    page.wait_for_total(3)
+    assert node.get("/counts").json()["counts"] == {"views": 3}
+
+
+def test_slow_write_is_sent_once_and_leaves_later_dialogs_alone(page, node):
+    node.post("/increment/orders")
+    page.open(node)
+    page.click(".set")
+    page.find("dialog input").send_keys("7")
+    with page.hold_requests("*/reset/*"):
+        page.click(".confirm")
+        assert not page.find(".confirm").is_enabled()
+        page.click(".cancel")
+        page.click(".delete")
+    page.wait_for_total(7)
+    assert page.read_all("dialog h2") == ["Delete orders?"]
+
+
+def test_write_without_a_response_is_not_called_a_failure(page, node):
+    page.open(node)
+    with page.fail_requests("*/increment/*"):
+        page.click(".add")
+        page.wait_for("dialog", "the change may have been made")
+    assert page.read("dialog h2") == "The +1 was not confirmed"

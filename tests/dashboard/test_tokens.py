@@ -17,6 +17,7 @@ write clerk shop/
 read  kiosk
 count kiosk shop/@1d
 count beacon
+write newcomer new/
 """
 
 
@@ -65,6 +66,18 @@ def test_limited_token_sees_and_downloads_its_prefix(page, node, tmp_path, axe):
         f"shop/a@1d,{today}T00:00:00Z,2",
         f"shop/b@1d,{today}T00:00:00Z,1",
     ]
+
+
+def test_empty_view_suggests_a_name_that_the_token_may_write(page, node):
+    sign_in(page, node, "newcomer")
+    page.wait_for(".command", f"curl -X POST {node.url}/increment/new/visits -H")
+    page.click(".add")
+    page.wait_for_total(1)
+
+
+def test_empty_view_suggests_nothing_to_a_reader(page, start_node, tmp_path):
+    sign_in(page, start_node(token_file=write_private(tmp_path / "other", TOKENS)), "reader")
+    page.wait_for("#message", "No counters yet.")
 
 
 @pytest.mark.parametrize("token, reason", [("wrong", "invalid"), ("beacon", "may not read")])
