@@ -197,7 +197,7 @@ def test_peer_endpoints_and_metrics_are_out_of_reach(start_proxy, node):
     proxy = start_proxy([node.address] * 3)
     paths = ["internal/pull", "%69nternal/pull", "internal%2fpull", "metrics", "%6detrics"]
     for path in [*paths, "METRICS"]:
-        for disguise in DISGUISES:
+        for disguise in [*DISGUISES, "x:http://localhost/{}"]:
             # requests would normalize these targets before sending them.
             connection = http.client.HTTPConnection(proxy.address, timeout=DEADLINE_S)
             with contextlib.closing(connection):
