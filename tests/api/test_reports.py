@@ -41,6 +41,10 @@ def test_a_prefix_with_a_retention_matches_only_its_own_width(node):
     assert node.get("/counts?prefix=usage/b@1m:5").json()["counts"] == {"usage/b@1m:5": 1}
 
 
+def test_a_prefix_may_use_any_spelling_of_a_width(node):
+    assert node.get("/sum?prefix=views/b@24h:7&last=2").json()["total"] == 2
+
+
 def test_deleting_a_counter_forgets_its_retention(node):
     node.delete("/count/views/a@1d")
     node.post("/increment/views/a@1d:3")
