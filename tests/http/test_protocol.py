@@ -226,6 +226,7 @@ KNOWN_DIFFERENCES = [
     rb"expect:(?! 100-continue\r)",  # other expectations
     # h11 rejects, and this server accepts:
     rb"[\x80-\xff]",  # UTF-8 in a path
+    rb"\n[0-9a-f]+[\t ]+;",  # blanks before a chunk extension, which RFC 9112 allows
     rb"\r\n0\r\n(.+\r\n)*(content-length|transfer-encoding):",  # a body length in a trailer
 ]
 KNOWN_DIFFERENCE = re.compile(b"|".join(KNOWN_DIFFERENCES), re.IGNORECASE)
