@@ -60,8 +60,11 @@ class Startup:
 
     def _run(self) -> None:
         while not self._lifecycle.is_stopping:
-            self._clock.check(stop_waiting=self._progress.may_trust_own_clock(self.uptime_s()))
-            if not self.has_caught_up() and self._progress.is_complete(self.uptime_s()):
+            progress, elapsed_s = self._progress, self.uptime_s()
+            stop_waiting = progress.expects_no_more_peers(elapsed_s)
+            if stop_waiting or progress.knows_cluster(elapsed_s):
+                self._clock.check_at_startup(stop_waiting=stop_waiting)
+            if not self.has_caught_up() and progress.is_complete(elapsed_s):
                 self._become_ready()
             self._waiters.notify()
             if self.has_caught_up() and not self._clock.is_unchecked():
