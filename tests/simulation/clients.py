@@ -8,6 +8,7 @@ import random
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from math import inf
 
 from counter.crdt.changes import Batch, Change, Delta
 from counter.crdt.errors import KeyReused, NotCounted
@@ -125,9 +126,10 @@ class Clients:
 
     def send_keyed(self) -> None:
         """Send a request under an unused key, and sometimes a conflicting one."""
-        cutoff = self._network.now - 2 * KEY_WINDOW_S
-        in_use = {request.key for request in self._keyed if request.sent_at > cutoff}
-        free_keys = [key for key in KEYS if key not in in_use]
+        # A node that counts a late retry keeps the key for a TTL from then.
+        last_used = {request.key: request.sent_at for request in self._keyed}
+        now = self._network.now
+        free_keys = [key for key in KEYS if last_used.get(key, -inf) + 2 * key.ttl_s <= now]
         if not free_keys:
             return
         key = self._random.choice(free_keys)
