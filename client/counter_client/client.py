@@ -62,7 +62,8 @@ class Counters(Reports):
             With 0, calls fail immediately during an outage.
         own_writes: Make every read except `watch` include this client's earlier writes,
             whichever node responds.
-        discover: Ask `servers` for their peers, and send requests to those as well.
+        discover: Ask `servers` for their peers, and send requests to those as well. Turn this
+            off if `servers` is a proxy that requests must not bypass.
         sticky: Send a counter's reads and writes to the same node while it is healthy. By
             default, only increments with `min` or `max` are routed this way.
 

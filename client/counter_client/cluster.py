@@ -1,6 +1,6 @@
 """Inspects and repairs the cluster's membership."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
@@ -9,20 +9,24 @@ from .transport.node import Outcome, Request, Response
 from .transport.router import Router, to_error
 
 
-def compare_views(responses: Iterable[Response]) -> Cluster:
-    """Collect the nodes' responses to `GET /peers`, and describe where they disagree."""
+def compare_views(responses: Sequence[Response]) -> Cluster:
+    """Collect the nodes' responses to `GET /peers`, and describe where they disagree.
+
+    A node that responds at several URLs, such as its own and a proxy's, is listed under the first.
+    """
     views: dict[str, Mapping[str, Any]] = {}
-    urls_by_id: dict[str, str] = {}  # a node with several URLs is reported under the first
-    problems = []
+    urls_by_id: dict[str, str] = {}
     for response in responses:
-        url = response.node.url
         if response.outcome is Outcome.OK:
             node_id = response.json["self"]["id"]
             if node_id not in urls_by_id:
-                urls_by_id[node_id] = url
-                views[url] = response.json
-        elif response.node.id not in urls_by_id:
-            problems.append(f"{url} is not responding: {response.detail}")
+                urls_by_id[node_id] = response.node.url
+                views[response.node.url] = response.json
+    problems = [
+        f"{response.node.url} is not responding: {response.detail}"
+        for response in responses
+        if response.outcome is not Outcome.OK and response.node.id not in urls_by_id
+    ]
     for url, view in views.items():
         for peer in view["peers"]:
             if peer["state"] != "active":

@@ -15,6 +15,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+import requests
 from counter_client import Unreachable, __version__
 from counter_client.testing import run_node
 from scripted_node import COUNTED, CUT, HANG, INCREMENT_ID, response
@@ -207,6 +208,35 @@ def test_status_reports_a_failed_capacity_check(run, scripted_node):
     status, output, _ = run("status", "--servers", node)
     assert status == 3
     assert f"! cannot check the capacity of {node}: busy\n" in output
+
+
+def test_status_through_a_proxy_lists_the_nodes_behind_it(run, scripted_node, shared_cluster):
+    view = requests.get(f"{shared_cluster[0]}/peers").json()
+    proxy = scripted_node(response(200, view), response(200, view), response(403))
+    status, output, _ = run("status", "--servers", proxy)
+    assert status == 0
+    assert [line.split()[0] for line in output.splitlines()] == sorted(shared_cluster)
+
+
+def test_status_explains_a_proxy_whose_nodes_are_out_of_reach(run, scripted_node):
+    own = {"id": "a", "address": "127.0.0.1:1", "version": "1", "data": None}
+    view = response(200, {"self": own, "peers": []})
+    proxy = scripted_node(view, view, response(200, {"status": "ready"}), response(403))
+    status, output, _ = run("status", "--servers", proxy)
+    assert (status, output) == (3, f"! {proxy} is a proxy; give --servers the nodes' own URLs\n")
+
+
+def test_status_waits_for_a_node_that_finds_its_peers_meanwhile(run, scripted_node):
+    own = {"id": "a", "address": "", "version": __version__, "data": None}
+    peer = {"id": "b", "address": "", "state": "active", "unconfirmed": 0}
+    alone = response(200, {"self": own, "peers": []})
+    joined = response(200, {"self": own, "peers": [peer]})
+    ready = response(200, {"status": "ready", "alone": False})
+    metrics = response(200, {})
+    node = scripted_node(alone, alone, ready, metrics, joined, joined, ready, metrics)
+    status, output, _ = run("status", "--wait", 60, "--servers", node)
+    assert status == 0
+    assert "1 of 1 peers" in output
 
 
 def test_status_waits_for_a_node(run, scripted_node, monkeypatch, one_round):

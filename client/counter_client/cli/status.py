@@ -69,12 +69,18 @@ def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
     lines = []
     for url, view in sorted(views.items()):
         readiness = counters.inspect(url, "/readyz")
+        metrics = counters.inspect(url, "/metrics")
+        if metrics.status == 403:  # a node never denies its metrics
+            problems.append(f"{url} is a proxy; give --servers the nodes' own URLs")
+            continue
         lines.append(summarize(url, view, is_ready=readiness.status == 200))
         if readiness.status != 200:
             problems.append(f"{url}: {readiness.detail}")
+        elif not view["peers"] and not readiness.json.get("alone", True):
+            # /readyz waits for a starting node, which has found peers that `view` still lacks.
+            problems.append(f"{url} is still joining the cluster")
         if (data := view["self"]["data"]) and not data["ok"]:
             problems.append(f"{url} cannot write its data file: {data['error']}")
-        metrics = counters.inspect(url, "/metrics")
         if metrics.status == 200:
             usages = describe_high_usage(metrics.body.decode())
             problems += [f"{url} is using {usage}" for usage in usages]

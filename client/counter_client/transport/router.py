@@ -193,9 +193,13 @@ class Router:
         return response
 
     def survey(self, ends_at: float) -> list[Response]:
-        """Send `GET /peers` to every node. Raises CounterError if none responds."""
+        """Send `GET /peers` to every member, then to the other seeds.
+
+        Raises:
+            CounterError: No node responds.
+        """
         first = self.call(GET_PEERS, ends_at)
-        nodes = list(dict.fromkeys([*self._seeds.get(), *self._list_members(first)]))
+        nodes = list(dict.fromkeys([*self._list_members(first), *self._seeds.get()]))
         responses = []
         for index, node in enumerate(nodes):
             fair_share = (ends_at - time.monotonic()) / (len(nodes) - index)
