@@ -23,7 +23,8 @@ views_by_day = collections.defaultdict(collections.Counter)
 for line in sys.stdin:
     if request := REQUEST.search(line):
         day = datetime.strptime(request["day"], "%d/%b/%Y").date()  # in the server's time zone
-        views_by_day[day][escape_name(f"views{request['path']}") + DAILY] += 1
+        path = unquote(request["path"])  # as a web framework would report it
+        views_by_day[day][escape_name(f"views{path}") + DAILY] += 1
 if not views_by_day:
     sys.exit("found no requests in the log")
 

@@ -1,7 +1,7 @@
 """Meter monthly usage from an RQ job queue whose jobs may run late or twice.
 
     pip install requests ./client rq
-    python counter_server.py &
+    python counter_server.py --data usage.db &
     redis-server --save '' &
     python examples/metering.py
 
@@ -22,9 +22,11 @@ counters = Counters()
 def record_usage(event_id: str, customer: str, tokens: int, happened_at: datetime) -> None:
     """Add an event's tokens to the customer's usage for the month in which it happened.
 
-    The event id is the idempotency key, so a redelivery within an hour is not counted again.
+    The event id is the idempotency key, so a redelivery within a day is not counted again. The
+    job succeeds only once the usage is on disk.
     """
-    counters.increment(f"tokens/{customer}@1mo:24", tokens, at=happened_at, key=event_id)
+    name = f"tokens/{customer}@1mo:24"
+    counters.increment(name, tokens, at=happened_at, key=event_id, key_ttl=86_400, durable=True)
 
 
 def main() -> None:

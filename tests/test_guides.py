@@ -1,4 +1,4 @@
-"""Follows each guide in a shell, as a reader would, except that the nodes get free ports.
+"""Follows each guide in a shell, as a reader would, but with free ports and without root.
 
 Every command must succeed. One that is shown with a `$` prompt must also print what the guide
 shows, apart from dates, versions and alignment.
@@ -7,6 +7,7 @@ shows, apart from dates, versions and alignment.
 import contextlib
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -16,10 +17,12 @@ import pytest
 
 from tests.helpers import PROGRAM
 from tests.test_docs import GUIDES, ROOT, find_commands
+from tests.test_proxies import prepare_nginx
 
 pytestmark = pytest.mark.heavy
 
-DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083"]
+DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083", "8000"]
+NGINX = re.compile(r"^nginx -c .*", re.MULTILINE)
 CODE_BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 DATE_OR_VERSION = re.compile(r"\d{4}-\d\d-\d\d|\b\d+\.\d+\.\d+(?=\s)")
 
@@ -73,7 +76,14 @@ def run_in_one_shell(commands, folder, servers):
 def follow(guide, ports, folder):
     # `counter status` sorts the nodes by address.
     real_ports = dict(zip(DOCUMENTED_PORTS, sorted(ports), strict=False))
-    text = re.sub(r"\b808\d\b", lambda match: real_ports[match[0]], guide.read_text())
+
+    def read_with_real_ports(path):
+        return re.sub(r"\b80[08]\d\b", lambda match: real_ports[match[0]], path.read_text())
+
+    text = read_with_real_ports(guide)
+    if NGINX.search(text):
+        nginx = prepare_nginx(read_with_real_ports(ROOT / "deploy/nginx.conf"), folder)
+        text = NGINX.sub(f"{shlex.join(map(str, nginx))} &", text)
     steps = find_steps(text)
     assert steps[-1][1], "the guide does not end in a check"
     commands = [command for command, _ in steps]
@@ -88,6 +98,15 @@ def follow(guide, ports, folder):
 @pytest.mark.parametrize("name", ["page-views", "metering", "rate-limits", "cluster"])
 def test_guide_works_from_start_to_finish(name, tmp_path):
     follow(GUIDES / f"{name}.md", find_free_ports(len(DOCUMENTED_PORTS)), tmp_path)
+
+
+def test_failed_export_leaves_no_invoices(node, tmp_path):
+    steps = find_commands((GUIDES / "metering.md").read_text())
+    script = "\n".join(command for command, shown in steps if "invoices" in command and not shown)
+    (tmp_path / "invoices.csv").write_text("an earlier export")
+    script = "month=invalid\n" + script.replace("localhost:8000", node.address)
+    assert subprocess.run(["bash", "-c", script], cwd=tmp_path).returncode != 0
+    assert not (tmp_path / "invoices.csv").exists()
 
 
 def test_troubleshooting_guide_shows_a_healthy_cluster(cluster, tmp_path):

@@ -4,10 +4,13 @@ import re
 import threading
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import quote
 
 import pytest
+from counter_client import escape_name
 
 from tests.helpers import PROGRAM, wait_until, write_private
+from tests.test_docs import find_blocks, read
 
 pytestmark = pytest.mark.heavy
 
@@ -37,3 +40,21 @@ def test_page_counts_and_shows_its_views_without_a_token(browser, start_node, or
     wait_until(lambda: shown_views() == "1")
     browser.refresh()
     wait_until(lambda: shown_views() == "2")
+
+
+@pytest.mark.parametrize("path", ["/@alice/", "/über uns/日本語/", "/100%/a+b/%40/"])
+def test_page_names_its_counter_as_the_client_does(browser, start_node, origin, tmp_path, path):
+    node = start_node(cors_origin=(origin,))
+    folder = tmp_path / path.strip("/")
+    folder.mkdir(parents=True)
+    page = PAGE.replace("http://localhost:8080", node.url)
+    (folder / "index.html").write_text(page, encoding="utf-8")
+    browser.get(origin + quote(path, safe="/@+"))
+    expected = {escape_name(f"views{path}") + "@1d:400": 1}
+    wait_until(lambda: node.get("/counts?last=2").json()["counts"] == expected)
+
+
+def test_guide_names_counters_as_the_page_does():
+    [script] = find_blocks(read("docs/guides/page-views.md"), "js")
+    *naming, _send = script.splitlines()
+    assert all(line in PAGE for line in naming)

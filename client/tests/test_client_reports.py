@@ -7,6 +7,7 @@ import sys
 from collections import Counter
 from datetime import datetime, time, timedelta, timezone
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
 from counter_client import Refused, Sum, Unreachable
@@ -147,6 +148,6 @@ def test_access_log_example(counter_node):
         text=True,
     )
     daily = sorted(Counter(str(date) for date, _ in views).items())
-    top_ten = Counter(path for _, path in views).most_common(10)
-    rows = [line.split() for line in output.splitlines() if line.startswith(" ")]
+    top_ten = Counter(unquote(path) for _, path in views).most_common(10)
+    rows = [line.split(maxsplit=1) for line in output.splitlines() if line.startswith(" ")]
     assert [(label, int(count)) for count, label in rows] == [*daily, *top_ten, ("/blog/", 37)]

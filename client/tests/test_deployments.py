@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 import requests
+from counter_client.testing import run_node
 
 from tests.helpers import wait_until
 
@@ -143,14 +144,11 @@ def test_rate_limiting_example(serve, counter_node):
     assert 1 <= int(rejected.headers["Retry-After"]) <= 60
 
 
-def test_metering_example(counter_node, redis_url):
-    settings = {
-        "COUNTER_SERVERS": counter_node,
-        "REDIS_URL": redis_url,
-        "PYTHONPATH": str(CLIENT),
-    }
+def test_metering_example(redis_url, tmp_path):
     command = [sys.executable, EXAMPLES / "metering.py"]
-    output = subprocess.check_output(command, env=os.environ | settings, text=True)
+    with run_node("--data", str(tmp_path / "usage.db")) as url:
+        settings = {"COUNTER_SERVERS": url, "REDIS_URL": redis_url, "PYTHONPATH": str(CLIENT)}
+        output = subprocess.check_output(command, env=os.environ | settings, text=True)
     assert re.findall(r"(\S+) tokens", output) == ["700", "50", "1,200"]
 
 
