@@ -239,13 +239,14 @@ def test_status_waits_for_a_node_that_finds_its_peers_meanwhile(run, scripted_no
     assert "1 of 1 peers" in output
 
 
-def test_status_waits_for_a_node(run, scripted_node, monkeypatch, one_round):
+def test_status_waits_for_a_node(run, scripted_node, monkeypatch, one_round, caplog):
     view = response(
         200, {"self": {"id": "a", "address": "", "version": "1", "data": None}, "peers": []}
     )
     node = scripted_node(response(503), view, view, response(200, {"status": "ready"}), view)
     monkeypatch.setenv("COUNTER_SERVERS", str(node))
     assert run("status", "--wait", 60).status == 0
+    assert caplog.records == []
 
 
 @pytest.mark.parametrize("wait_s", range(1, 4))

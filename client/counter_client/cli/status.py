@@ -24,6 +24,7 @@ CAPACITY_WARNING_FRACTION = 0.8  # using more of a limit than this is reported a
 def status(invocation: Invocation, wait: float) -> int:
     """Show the state of every node and any problems."""
     show_progress = sys.stderr.isatty() and not invocation.quiet
+    invocation.quiet = True  # warnings about failed nodes would repeat the report, or be outdated
     lines, problems = wait_until_healthy(invocation.connect(), wait, show_progress)
     if invocation.json:
         click.echo(json.dumps({"nodes": lines, "problems": problems}))
