@@ -58,3 +58,14 @@ def test_no_retry_after_if_waiting_cannot_help(node, target):
     response = node.post(f"/increment/{target}")
     assert response.status_code == 409
     assert "Retry-After" not in response.headers
+
+
+def test_a_reset_that_waited_for_the_node_to_join_sets_the_current_window(node, monkeypatch):
+    tomorrow = node.get("/time").json()["time"] + 86_400
+
+    def wait_until_tomorrow(app):
+        monkeypatch.setattr(type(app), "now", lambda _: tomorrow)
+
+    monkeypatch.setattr("counter.api.increments.require_joined", wait_until_tomorrow)
+    node.post("/reset/quota@1d?to=5")
+    assert node.count("quota@1d") == 5
