@@ -18,7 +18,6 @@ from counter.node.expiry import expire
 from counter.node.handoff import Handoff
 from counter.node.joining import JoinProgress
 from counter.node.leaving import Drain
-from counter.node.restart import dump_members, load_members
 from counter.node.startup import Startup
 from counter.node.waiting import PeerWaits
 from counter.protocol.messages import Member, Piggyback
@@ -33,7 +32,7 @@ from counter.runtime.credentials import Credentials
 from counter.runtime.pacing import Pacer
 from counter.runtime.prometheus import RequestMetrics
 from counter.runtime.waiters import Waiters
-from counter.storage.datafile import DamagedMembers
+from counter.storage.members import dump_members
 from counter.storage.writer import DataWriter
 from counter.store import CounterStore
 from counter.store.limits import Limits
@@ -167,16 +166,6 @@ class Components:
         dispatcher = Dispatcher(own.id, internal_routes(cluster))
         gateway = PeerGateway(config, signer, dispatcher, cluster.rejections, self.app.traffic)
         self.router = Router(self.app, public_routes, gateway, self.server.host)
-
-    def load_members(self) -> None:
-        """Add the members that the previous process saved in the data file, if any."""
-        # The original of a copied file may still be running. Do not join its cluster uninvited.
-        if self.writer and not self.writer.is_copy and not self._config.runs_alone:
-            try:
-                members = load_members(self.writer.loaded_metadata, self._config.peer_timeout)
-            except ValueError:
-                raise DamagedMembers(self._config.data) from None
-            self.app.peers.merge(members)
 
     def save_members(self) -> None:
         """Have the member list saved in the data file, if there is one."""

@@ -10,10 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from counter.cli import run_command
 from counter.storage.datafile import DataFile
 from counter.store import CounterStore
-from counter_server import Node
+from counter_server import Node, main
 from tests.helpers import save, write_private
 from tests.runtime.test_tls import make_authority, make_certificate, openssl
 
@@ -57,18 +56,6 @@ def folder(tmp_path_factory):
     return folder
 
 
-def load_files(config):
-    """Do what a node does with its files when it starts."""
-    node = Node(config)
-    with contextlib.ExitStack() as stack:
-        stack.callback(node.server.server_close)
-        if writer := node.parts.writer:
-            writer.start()
-            stack.callback(writer.stop, 60)
-        node.parts.load_members()
-    return 0
-
-
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -78,8 +65,8 @@ def load_files(config):
         ("--data csv", "counter import"),
         ("--data backup", "counter_server.py restore"),
         ("--data 2.0", "upgrade it with 2.1"),
-        ("--data members", "damaged member list"),
-        ("--port 0 --data no-members", "damaged member list"),
+        ("--data members", "is damaged"),
+        ("--data no-members", "is damaged"),
         ("backup --data missing", "does not exist"),
         ("backup --data empty", "is empty"),
         ("backup --data directory", "is a directory"),
@@ -111,9 +98,10 @@ def load_files(config):
 def test_unusable_file_is_explained_in_one_line(folder, monkeypatch, capsys, arguments, message):
     monkeypatch.chdir(folder)
     monkeypatch.setattr("counter.runtime.process.exit_on_signals", lambda: None)
+    monkeypatch.setattr("counter_server.run_node", Node)  # a failure comes before any thread
     monkeypatch.setattr(os, "umask", lambda _: None)
     with pytest.raises(SystemExit, match=r"[12]"):
-        raise SystemExit(run_command(arguments.split(), load_files))
+        raise SystemExit(main(arguments.split()))
     (line,) = capsys.readouterr().err.splitlines()
     assert message in line
     assert not PYTHON_MESSAGE.search(line)
