@@ -35,7 +35,6 @@ from counter.runtime.waiters import Waiters
 from counter.storage.members import dump_members
 from counter.storage.writer import DataWriter
 from counter.store import CounterStore
-from counter.store.limits import Limits
 from peers import Gossip, Listener, Peer, PeerTable
 from replication import Replicator
 
@@ -136,7 +135,7 @@ class Components:
         tls = self.credentials.certificates
 
         waiters = Waiters()
-        store = _create_store(config)
+        store = CounterStore(config)
         # The whole file is loaded before the port opens, so no client sees partial counts.
         self.writer = DataWriter(config, store, waiters) if config.data else None
         self.server = Server(config.host, config.port, config.max_connections, tls)
@@ -171,16 +170,6 @@ class Components:
         """Have the member list saved in the data file, if there is one."""
         if self.writer:
             self.writer.set_metadata(dump_members(self.app.peers, self._config.peer_timeout))
-
-
-def _create_store(config: Config) -> CounterStore:
-    limits = Limits(
-        max_counters=config.max_counters,
-        max_windows=config.max_windows,
-        max_tombstones=config.max_tombstones,
-        max_keys=config.max_idempotency_keys,
-    )
-    return CounterStore(limits, config.idempotency_window)
 
 
 def _choose_address(config: Config, server: Server) -> str:

@@ -7,7 +7,7 @@ releases its replica to a peer, which keeps it as a *spare* for the next node th
 from collections.abc import Callable
 
 from counter.crdt.changes import VersionVector
-from counter.crdt.errors import Stopped
+from counter.crdt.errors import NotCounted, Reason
 from counter.crdt.identifiers import MAX_SEQUENCE, Replica
 
 
@@ -33,9 +33,9 @@ class Ownership:
         self.is_stopped = False
 
     def writable_replica(self) -> Replica:
-        """Return the replica to write to, choosing one on the first write, or raise Stopped."""
+        """Return the replica to write to, choosing one on the first write."""
         if self.is_stopped:
-            raise Stopped
+            raise NotCounted(Reason.STOPPING, "this node is shutting down; use another one")
         if self.replica is None:
             replica = self._take_spare() or self._new_replica()
             self.sent_through = self._vector.get(replica, 0)

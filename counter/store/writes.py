@@ -3,7 +3,7 @@
 import math
 from dataclasses import dataclass
 
-from counter.crdt.errors import OutOfBounds
+from counter.crdt.errors import NotCounted, Reason
 from counter.crdt.identifiers import IncrementId
 from counter.crdt.windows import is_windowed, parse_window
 
@@ -16,10 +16,11 @@ class Bounds:
     maximum: float = math.inf
 
     def check(self, counter: str, value: int, amount: int, now: float) -> None:
-        """Raise OutOfBounds if a stored counter's `value` plus `amount` is outside the range."""
+        """Raise NotCounted if a stored counter's `value` plus `amount` is outside the range."""
         if not self.minimum <= value + amount <= self.maximum:
             left_s = parse_window(counter).ends_at - now if is_windowed(counter) else 0
-            raise OutOfBounds(value, left_s)
+            detail = "the new count would be below min or above max"
+            raise NotCounted(Reason.OUT_OF_BOUNDS, detail, left_s, count=value)
 
 
 @dataclass(frozen=True, slots=True)

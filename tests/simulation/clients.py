@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from counter.crdt.changes import Batch, Change, Delta
-from counter.crdt.errors import KeyReused, NotCounted
+from counter.crdt.errors import NotCounted, Reason
 from counter.crdt.identifiers import (
     MAX_SEQUENCE,
     IncrementId,
@@ -248,10 +248,9 @@ class Clients:
                 result = store.reset(name, value, now, request.key)
             else:
                 result = store.increment_many(amounts, now, request.key, request.options)
-        except KeyReused:
-            assert not any(map(store.has_applied, request.ids)), "a retry was not recognized"
-            return None
-        except NotCounted:
+        except NotCounted as error:
+            if error.reason is Reason.KEY_REUSED:
+                assert not any(map(store.has_applied, request.ids)), "a retry was not recognized"
             return None
         if result.is_replay:
             assert result.id in request.ids, "a request was mistaken for another"
