@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from counter.api.tokens import Grant
 from counter.crdt.changes import MAX_KEY_LENGTH
 from counter.crdt.idempotency import MIN_TTL_S
-from counter.crdt.identifiers import REPLICA, Key, KeyWithTtl, SessionKey
+from counter.crdt.identifiers import REPLICA, Key
 from counter.crdt.windows import DAY_S
 from counter.http.protocol import HttpError
 
@@ -38,13 +38,13 @@ def parse_key(headers: Mapping[str, str], grant: Grant, now: float, default_ttl_
     if not KEY.fullmatch(key):
         raise HttpError(400, "Idempotency-Key must be 1 to 255 visible ASCII characters")
     if SESSION_PREFIX.match(key):
-        return _parse_session_key(key, grant, not_before=now - default_ttl_s)
+        return _parse_session_key(key, grant, now, default_ttl_s)
     ttl_s = default_ttl_s
     if "idempotency-ttl" in headers:
         ttl_s = _parse_ttl(headers["idempotency-ttl"])
     if timed := TIMED_KEY.fullmatch(key):
         _check_age(int(timed[1]), not_before=now - ttl_s)
-    return KeyWithTtl(grant.scope_key(key), ttl_s)
+    return Key(grant.scope_key(key), ttl_s)
 
 
 def _parse_ttl(text: str) -> int:
@@ -54,7 +54,7 @@ def _parse_ttl(text: str) -> int:
     return int(text)
 
 
-def _parse_session_key(key: str, grant: Grant, not_before: float) -> SessionKey:
+def _parse_session_key(key: str, grant: Grant, now: float, ttl_s: float) -> Key:
     match = SESSION_KEY.fullmatch(key)
     if match is None:
         detail = (
@@ -64,8 +64,8 @@ def _parse_session_key(key: str, grant: Grant, not_before: float) -> SessionKey:
         raise HttpError(400, detail)
     session_id, home, number, created_at = match.groups()
     if created_at:
-        _check_age(int(created_at), not_before)
-    return SessionKey(f"{grant.scope_key(session_id)[:32]}/{home}", int(number))
+        _check_age(int(created_at), not_before=now - ttl_s)
+    return Key(f"{grant.scope_key(session_id)[:32]}/{home}", ttl_s, int(number))
 
 
 def _check_age(created_at: int, not_before: float) -> None:

@@ -12,14 +12,7 @@ from math import inf
 
 from counter.crdt.changes import Batch, Change, Delta
 from counter.crdt.errors import NotCounted, Reason
-from counter.crdt.identifiers import (
-    MAX_SEQUENCE,
-    IncrementId,
-    Key,
-    KeyWithTtl,
-    Replica,
-    SessionKey,
-)
+from counter.crdt.identifiers import MAX_SEQUENCE, IncrementId, Key, Replica
 from counter.crdt.windows import expiry_time, parse_series, resolve_name, without_keep
 from counter.store.store import MAX_CLOCK_SKEW_S
 from counter.store.writes import NO_OPTIONS, Bounds, WriteOptions
@@ -32,7 +25,7 @@ PLAIN_NAMES = list("abcdefgh")
 SERIES = "s@30s"
 KEEPS = (2, 2, 2, 2, 4)  # each attempt picks one; once a node knows the longer one, it stays
 NAMES = [*PLAIN_NAMES, SERIES]
-KEYS = [KeyWithTtl(f"key-{ttl_s}-{copy}", ttl_s) for ttl_s in (80, 100, 130) for copy in (1, 2)]
+KEYS = [Key(f"key-{ttl_s}-{copy}", ttl_s) for ttl_s in (80, 100, 130) for copy in (1, 2)]
 AMOUNTS = (-3, -1, 1, 2, 5)
 CONFLICTING_AMOUNT = 7  # not in AMOUNTS, so a conflicting request differs from the original
 
@@ -71,16 +64,15 @@ class Request:
     @property
     def home(self) -> Replica | None:
         """The home replica of the request's session, or None if it has no session."""
-        if not isinstance(self.key, SessionKey):
+        if self.key is None or not self.key.number:
             return None
-        _session_id, home = self.key.session.split("/")
+        _session_id, home = self.key.text.split("/")
         return home
 
     @property
     def expires_at(self) -> float:
         """The virtual time until which the request's key lasts at least."""
-        ttl_s = self.key.ttl_s if isinstance(self.key, KeyWithTtl) else KEY_WINDOW_S
-        return self.sent_at + ttl_s
+        return self.sent_at + self.key.ttl_s
 
     def was_counted_at_home(self, increment_id: IncrementId) -> bool:
         replica, _sequence = increment_id
@@ -116,7 +108,7 @@ class Clients:
         self._running_nodes = running_nodes
         self._increments: dict[IncrementId, Increment] = {}
         self._keyed: list[Request] = []
-        self._idle_sessions: list[SessionKey] = []  # each session's next key
+        self._idle_sessions: list[Key] = []  # each session's next key
 
     # The workload.
 
@@ -160,7 +152,7 @@ class Clients:
             if self._idle_sessions:
                 request = self._new_request(self._idle_sessions.pop())
             else:  # a client without a session uses an ordinary key
-                request = self._new_request(f"first-{len(self._keyed)}")
+                request = self._new_request(Key(f"first-{len(self._keyed)}", KEY_WINDOW_S))
             if rng.random() < BOUNDED_RATE:
                 request.options = WriteOptions(bounds=Bounds(maximum=10))
             if rng.random() < PROXY_RETRY_RATE:
@@ -195,7 +187,7 @@ class Clients:
         was counted anywhere else starts a new session, whose home is the replica that counted it.
         """
         if increment_id is None:
-            if isinstance(request.key, SessionKey):
+            if request.home:
                 request.is_withdrawn = True
                 self._advance_session(request.key)
         elif request.was_counted_at_home(increment_id):
@@ -204,12 +196,12 @@ class Clients:
             replica, _sequence = increment_id
             self._start_session(home=replica)
 
-    def _advance_session(self, key: SessionKey) -> None:
+    def _advance_session(self, key: Key) -> None:
         self._idle_sessions.append(key._replace(number=key.number + 1))
 
     def _start_session(self, home: Replica) -> None:
         session_id = f"{len(self._keyed):032x}"  # unique, since the list only grows
-        self._idle_sessions.append(SessionKey(f"{session_id}/{home}", number=1))
+        self._idle_sessions.append(Key(f"{session_id}/{home}", KEY_WINDOW_S, number=1))
 
     def _new_request(self, key: Key | None = None) -> Request:
         rng = self._random
@@ -289,8 +281,7 @@ class Clients:
         saved = {(record.replica, record.key) for delta in deltas for record in delta.records}
         for request in self._keyed:
             if len(request.ids) > 1 and request.expires_at < self._network.now:
-                key = request.key if isinstance(request.key, str) else request.key[0]
-                if any((replica, key) in saved for replica, _ in request.ids):
+                if any((replica, request.key.text) in saved for replica, _ in request.ids):
                     return True
         return False
 
