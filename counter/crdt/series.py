@@ -1,7 +1,6 @@
 """The values of one counter's windows, laid out so that any period is a slice."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from .windows import DEFAULT_KEEP, Width, Window, parse_window
@@ -82,14 +81,3 @@ def listed_name(name: str, counter: int | Series) -> str:
 def current_value(counter: int | Series, now: float) -> int:
     """Return a plain counter's value, or that of a series' current window."""
     return counter.value(counter.width.index_at(now)) if isinstance(counter, Series) else counter
-
-
-def stored_values(counters: Iterable[NamedCounter]) -> dict[str, int]:
-    """Return the value of every plain counter and every window, by stored name."""
-    values: dict[str, int] = {}
-    for name, counter in counters:
-        if isinstance(counter, Series):
-            values.update(zip(counter.names, counter.counts, strict=True))
-        else:
-            values[name] = counter
-    return values

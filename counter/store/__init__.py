@@ -5,8 +5,8 @@ Every node counts locally and sends its changes to the others:
     store, peer = CounterStore(), CounterStore()
     result = store.increment("visits", 1, now=time.time())
 
-    for change in store.dump():
-        peer.merge(change)
+    for page in store.snapshot({store.replica: 0}):
+        peer.merge(page)
     assert peer.has_applied(result.id)
 
 Only CounterStore takes the lock. The other classes are not thread-safe.

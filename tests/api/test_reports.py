@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from counter.store import CounterStore
-from tests.helpers import connect, get_problem, write_private
+from tests.helpers import connect, get_problem, stored, write_private
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def test_a_batch_passes_a_longer_retention_on_to_its_later_names():
     store = CounterStore()
     store.increment("v@1h", 1, now=0)
     store.increment_many({"v@1h:400": 2, "v@1h": 4}, now=0)
-    assert store.values() == {"v@1h:60/0": 1, "v@1h:400/0": 6}
+    assert stored(store) == {"v@1h:60/0": 1, "v@1h:400/0": 6}
 
 
 def test_a_prefix_with_a_retention_matches_only_its_own_width(node):

@@ -16,6 +16,7 @@ from counter.crdt.identifiers import MAX_SEQUENCE, IncrementId, Key, Replica
 from counter.crdt.windows import expiry_time, parse_series, resolve_name, without_keep
 from counter.store.store import MAX_CLOCK_SKEW_S
 from counter.store.writes import NO_OPTIONS, Bounds, WriteOptions
+from tests.helpers import stored
 from tests.simulation import internals
 from tests.simulation.network import Network, Node
 
@@ -390,10 +391,10 @@ def read_values(node: Node) -> dict[str, int]:
     now = node.now()
     values = {name: node.store.value(name, now) for name in PLAIN_NAMES}
     if node.has_correct_time:
-        stored = node.store.values()
+        windows = stored(node.store)
         current = parse_series(SERIES).width.index_at(now)
         for keep in set(KEEPS):
             for index in range(current - keep, current + 1):
                 window = f"{SERIES}:{keep}/{index}"
-                values[window] = stored.get(window, 0)
+                values[window] = windows.get(window, 0)
     return values
