@@ -1,6 +1,6 @@
 """The JSON form of changes, shared by peer messages, data files and backups.
 
-A change is an untagged JSON array of its fields, so its length tells the two types apart:
+The json module writes a change as an array of its fields, whose length tells the types apart:
 
     cancellation    [cancelled, kept, batch]
     delta           [replica, after, page_end, through, entries, records, resets]
@@ -29,11 +29,6 @@ from .identifiers import MAX_SEQUENCE, SESSION, IncrementId, Replica, is_replica
 from .windows import check_stored_names
 
 MAX_UNIX_TIME = 1e12
-
-
-def encode_change(change: Change) -> Any:
-    """Return a change in a form that json.dumps() accepts."""
-    return list(change)
 
 
 def decode_change(fields: Any) -> Change:
@@ -97,16 +92,8 @@ def _decode_record(replica: Replica, fields: Any) -> IdempotencyRecord:
     if type(is_reset) is not bool or (is_reset and len(batch) != 1):
         raise ValueError("malformed reset")
     batch = _decode_batch(batch, _decode_integer(sequence, 1, MAX_SEQUENCE))
-    return IdempotencyRecord(
-        replica,
-        sequence,
-        key,
-        _decode_time(accepted_at),
-        _decode_time(expires_at),
-        batch,
-        is_reset,
-        number,
-    )
+    times = _decode_time(accepted_at), _decode_time(expires_at)
+    return IdempotencyRecord(replica, sequence, key, *times, batch, is_reset, number)
 
 
 def _decode_reset(sequence: Any, baselines: Any, value: Any = 0) -> Reset:
