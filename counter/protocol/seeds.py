@@ -2,7 +2,8 @@
 
 import threading
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from itertools import chain
 
 from counter.protocol.errors import PeerDown, PeerError
 from counter.protocol.rpc import Target
@@ -33,78 +34,62 @@ class Seeds:
     ) -> None:
         self._own_id = own_id
         self._resolve = resolve
-        self._lock = threading.Lock()  # guards _contacts
-        self._contacts: dict[str, dict[str, Contact]] = {name: {} for name in names}  # by address
+        self._lock = threading.Lock()  # guards changes to the dicts below
+        self._addresses: dict[str, list[str]] = {name: [] for name in names}
+        self._contacts: dict[str, Contact] = {}  # keyed by address
 
     def resolve(self, name: str) -> None:
         """Look up a seed. If that fails, it keeps its previous addresses."""
         if addresses := self._resolve(name):
             with self._lock:
-                old = self._contacts[name]
-                self._contacts[name] = {each: old.get(each, Contact()) for each in addresses}
+                self._addresses[name] = addresses
+                current = chain.from_iterable(self._addresses.values())
+                self._contacts = {each: self._contacts.get(each, Contact()) for each in current}
 
     def record_success(self, responder: Target) -> None:
         """Record which node has responded at an address, if that belongs to a seed."""
-        self._update(responder.address, lambda _: Contact(responder.id))
+        with self._lock:
+            if responder.address in self._contacts:
+                self._contacts[responder.address] = Contact(responder.id)
 
     def record_failure(self, address: str, error: PeerError) -> None:
         """Record a failed attempt to join at an address, if that belongs to a seed."""
-        self._update(address, lambda old: replace(old, is_refused=isinstance(error, PeerDown)))
-
-    def _update(self, address: str, change: Callable[[Contact], Contact]) -> None:
         with self._lock:
-            for contacts in self._contacts.values():
-                if address in contacts:
-                    contacts[address] = change(contacts[address])
+            if old := self._contacts.get(address):
+                self._contacts[address] = Contact(old.node_id, isinstance(error, PeerDown))
 
     def found_addresses(self, nodes: Collection[Target]) -> list[str]:
         """Return the addresses that lead to one of these nodes."""
         ids = {node.id for node in nodes}
         addresses = {node.address for node in nodes}
-        return self._select(lambda at, contact: contact.node_id in ids or at in addresses)
+        contacts = self._contacts.items()
+        return [at for at, contact in contacts if contact.node_id in ids or at in addresses]
 
-    def missing_addresses(self, name: str, nodes: Collection[Target]) -> list[str]:
-        """Return the addresses of one seed that are missing from these nodes."""
-        return self._remaining(self.found_addresses(nodes)).get(name, [])
-
-    def missing_names(self, nodes: Collection[Target]) -> list[str]:
-        """Return the seeds that have no address, or one that is missing from these nodes."""
-        return list(self._remaining(self.found_addresses(nodes)))
+    def missing(self, nodes: Collection[Target]) -> dict[str, list[str]]:
+        """Return the seeds that are missing from these nodes, each with the addresses to try."""
+        return self._remaining(self.found_addresses(nodes))
 
     def are_all_down(self) -> bool:
         """Return whether every seed other than this node refuses connections."""
-        return not self._remaining(self._select(lambda _, contact: contact.is_refused))
+        refused = [address for address, contact in self._contacts.items() if contact.is_refused]
+        return not self._remaining(refused)
 
     def server_name(self, address: str) -> str:
         """Return the host name of the first seed that resolves to an address, or else its host."""
-        with self._lock:
-            names = [name for name, contacts in self._contacts.items() if address in contacts]
-        host, _ = split_address(names[0] if names else address)
+        names = (name for name, addresses in self._addresses.items() if address in addresses)
+        host, _ = split_address(next(names, address))
         return host
 
-    def _select(self, matches: Callable[[str, Contact], bool]) -> list[str]:
-        with self._lock:
-            return [
-                address
-                for contacts in self._contacts.values()
-                for address, contact in contacts.items()
-                if matches(address, contact)
-            ]
-
     def _remaining(self, done: Collection[str]) -> dict[str, list[str]]:
-        """Return the seeds that are not accounted for by `done`, with their other addresses."""
+        """Return the seeds that are unresolved or have addresses besides `done` and our own."""
+        own = [at for at, contact in self._contacts.items() if contact.node_id == self._own_id]
         remaining = {}
-        with self._lock:
-            for name, contacts in self._contacts.items():
-                addresses = [
-                    address
-                    for address, contact in contacts.items()
-                    if address not in done and contact.node_id != self._own_id
-                ]
-                # A name such as localhost has IPv4 and IPv6 addresses, but its nodes may listen
-                # on only one family. It remains only if neither family is complete.
-                if _families(addresses) == _families(contacts):
-                    remaining[name] = addresses
+        for name, addresses in self._addresses.items():
+            others = [each for each in addresses if each not in done and each not in own]
+            # A name such as localhost has IPv4 and IPv6 addresses, but its nodes may listen on
+            # only one family. It remains only if neither family is complete.
+            if _families(others) == _families(addresses):
+                remaining[name] = others
         return remaining
 
 

@@ -19,26 +19,25 @@ def make_seeds(dns):
 
 def test_a_seed_is_missing_until_all_of_its_addresses_are_found():
     seeds = make_seeds({"all:1": ["h1:1", "h2:1"]})
-    assert seeds.missing_names([ONE]) == ["all:1"]
-    assert seeds.missing_addresses("all:1", [ONE]) == ["h2:1"]
-    assert seeds.missing_names([ONE, TWO]) == []
+    assert seeds.missing([ONE]) == {"all:1": ["h2:1"]}
+    assert seeds.missing([ONE, TWO]) == {}
 
 
 def test_a_seed_without_an_address_is_missing():
-    assert make_seeds({"later:1": []}).missing_names([ONE]) == ["later:1"]
+    assert make_seeds({"later:1": []}).missing([ONE]) == {"later:1": []}
 
 
 @pytest.mark.parametrize("responder", ["one", "own"])
 def test_a_seed_is_found_through_the_node_that_responded_there(responder):
     seeds = make_seeds({"mapped:1": ["host:1"]})
     seeds.record_success(Target(responder, "host:1"))
-    assert seeds.missing_names([ONE]) == []
+    assert seeds.missing([ONE]) == {}
 
 
 @pytest.mark.parametrize("listening", ["127.0.0.1:1", "[::1]:1"])
 def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
     seeds = make_seeds({"localhost:1": ["127.0.0.1:1", "[::1]:1"]})
-    assert seeds.missing_names([Target("one", listening)]) == []
+    assert seeds.missing([Target("one", listening)]) == {}
 
 
 @pytest.mark.parametrize("error, expected", [(PeerDown(), True), (PeerError(), False)])
