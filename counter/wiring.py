@@ -11,7 +11,7 @@ from counter.api.internal import PeerGateway
 from counter.api.routes import Route, Router
 from counter.api.tokens import Tokens
 from counter.cluster.clocks import CheckedClock
-from counter.cluster.sync import Lifecycle, SyncTable
+from counter.cluster.sync import SyncTable
 from counter.crdt.identifiers import new_replica
 from counter.http.server import Server
 from counter.node.expiry import expire
@@ -60,9 +60,8 @@ class Cluster:
         rpc = Rpc(own.id, transport, self.rejections)
 
         # What this node knows.
-        self.lifecycle = lifecycle = Lifecycle()
         self.peers = peers = PeerTable(own, config.peer_timeout, timing.monotonic)
-        self.sync = sync = SyncTable(store, peers, lifecycle, waiters)
+        self.sync = sync = SyncTable(store, peers, waiters)
         self.clock = CheckedClock(peers, wall, timing.monotonic)
 
         # The two protocols. Heartbeats carry what replication and the clock need to compare.
@@ -73,7 +72,7 @@ class Cluster:
         # What builds on them.
         self.handoff = Handoff(store, rpc)
         progress = JoinProgress(config, store, peers, seeds, sync, self.rejections)
-        self.startup = Startup(progress, self.clock, lifecycle, waiters, self._become_ready)
+        self.startup = Startup(progress, self.clock, sync, waiters, self._become_ready)
         self.waits = PeerWaits(store, peers, sync, gossip, self.replicator, waiters)
         self._drain = Drain(config, peers, sync, gossip, self.handoff)
 
@@ -87,7 +86,7 @@ class Cluster:
 
     def _become_ready(self) -> None:
         self.handoff.ask_for_replica(self.peers.reachable())
-        self.lifecycle.has_caught_up = True
+        self.sync.has_caught_up = True
         log.info("ready: peers=%d", len(self.peers.active()))
         self.gossip.send_heartbeats(self.peers.reachable())  # joining peers may be waiting for us
 
@@ -97,12 +96,12 @@ class Cluster:
         self._waiters.notify()  # a peer that a request is waiting for may have died
         self.sync.sweep()
         self.replicator.sweep()
-        if self.lifecycle.has_caught_up:
+        if self.sync.has_caught_up:
             expire(self._store, self.peers, self.sync, self.clock)
 
     def leave(self) -> int:
         """Stop counting and leave. Return the number of increments that no peer has."""
-        self.lifecycle.is_stopping = True
+        self.sync.is_stopping = True
         self._waiters.close()
         self._store.stop()
         return self._drain.run(self._store.vector())

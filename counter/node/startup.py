@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable
 
 from counter.cluster.clocks import CheckedClock
-from counter.cluster.sync import Lifecycle
+from counter.cluster.sync import SyncTable
 from counter.node.joining import JoinProgress
 from counter.runtime import timing
 from counter.runtime.waiters import Waiters
@@ -16,20 +16,20 @@ class Startup:
     """Waits until the node has caught up and has checked its clock. Thread-safe.
 
     Args:
-        become_ready: Called once the node has caught up. It sets `lifecycle.has_caught_up`.
+        become_ready: Called once the node has caught up. It sets `sync.has_caught_up`.
     """
 
     def __init__(
         self,
         progress: JoinProgress,
         clock: CheckedClock,
-        lifecycle: Lifecycle,
+        sync: SyncTable,
         waiters: Waiters,
         become_ready: Callable[[], None],
     ) -> None:
         self._progress = progress
         self._clock = clock
-        self._lifecycle = lifecycle
+        self._sync = sync
         self._waiters = waiters
         self._become_ready = become_ready
         self._started_at = timing.monotonic()
@@ -47,7 +47,7 @@ class Startup:
 
     def has_caught_up(self) -> bool:
         """Return whether the node has the cluster's counts, or has given up waiting for them."""
-        return self._lifecycle.has_caught_up
+        return self._sync.has_caught_up
 
     @property
     def obstacle(self) -> str:
@@ -59,7 +59,7 @@ class Startup:
         return timing.monotonic() - self._started_at
 
     def _run(self) -> None:
-        while not self._lifecycle.is_stopping:
+        while not self._sync.is_stopping:
             progress, elapsed_s = self._progress, self.uptime_s()
             stop_waiting = progress.expects_no_more_peers(elapsed_s)
             if stop_waiting or progress.knows_cluster(elapsed_s):
