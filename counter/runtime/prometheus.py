@@ -16,32 +16,28 @@ ALERT_STATUSES = (500, 503, 507)
 BUCKETS_S = (1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0)
 
 
-@dataclass(frozen=True)
-class Sample:
-    """One value of a metric."""
+def format_metric(name: str, help: str, value: float | Mapping[str, float]) -> str:
+    """Format a gauge or, if its name ends in _total, a counter.
 
-    labels: Mapping[str, object]
-    value: object
-    suffix: str = ""  # appended to the metric name, such as "_bucket"
+    `value` is a number, or maps each result of labels() to one.
+    """
+    samples = value if isinstance(value, Mapping) else {"": value}
+    return _format_family(name, help, "counter" if name.endswith("_total") else "gauge", samples)
 
 
-def format_family(name: str, help: str, samples: Iterable[Sample], kind: str = "gauge") -> str:
-    """Format a metric with labels."""
-    lines = [f"# HELP {name} {help}\n# TYPE {name} {kind}\n"]
-    for sample in samples:
-        pairs = [f'{label}="{_escape(text)}"' for label, text in sample.labels.items()]
-        labels = "{" + ",".join(pairs) + "}" if pairs else ""
-        lines.append(f"{name}{sample.suffix}{labels} {sample.value}\n")
-    return "".join(lines)
+def labels(**values: object) -> str:
+    """Format a sample's labels, such as {route="/count",status="200"}."""
+    pairs = (f'{label}="{_escape(value)}"' for label, value in values.items())
+    return "{" + ",".join(pairs) + "}"
 
 
 def _escape(text: object) -> str:
     return str(text).replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
-def format_metric(name: str, help: str, value: object, kind: str = "gauge") -> str:
-    """Format a metric without labels."""
-    return format_family(name, help, [Sample({}, value)], kind)
+def _format_family(name: str, help: str, kind: str, samples: Mapping[str, float]) -> str:
+    lines = (f"{name}{suffix} {value}\n" for suffix, value in samples.items())
+    return f"# HELP {name} {help}\n# TYPE {name} {kind}\n" + "".join(lines)
 
 
 @dataclass(slots=True)
@@ -50,12 +46,12 @@ class _RouteStats:
     by_bucket: list[int] = field(default_factory=lambda: [0] * (len(BUCKETS_S) + 1))
     total_s: float = 0.0
 
-    def histogram(self, route: str) -> Iterator[Sample]:
+    def histogram(self, route: str) -> Iterator[tuple[str, float]]:
         bounds = [*(f"{bound:g}" for bound in BUCKETS_S), "+Inf"]
         for bound, count in zip(bounds, accumulate(self.by_bucket), strict=True):
-            yield Sample({"route": route, "le": bound}, count, "_bucket")
-        yield Sample({"route": route}, self.total_s, "_sum")
-        yield Sample({"route": route}, sum(self.by_bucket), "_count")
+            yield f"_bucket{labels(route=route, le=bound)}", count
+        yield f"_sum{labels(route=route)}", self.total_s
+        yield f"_count{labels(route=route)}", sum(self.by_bucket)
 
 
 class RequestMetrics:
@@ -78,14 +74,14 @@ class RequestMetrics:
 
     def format(self) -> str:
         """Format the request counter and the latency histogram."""
-        counts: list[Sample] = []
-        durations: list[Sample] = []
+        counts: dict[str, float] = {}
+        durations: dict[str, float] = {}
         with self._lock:
             for route, stats in self._routes.items():
                 for status, count in stats.by_status.items():
-                    counts.append(Sample({"route": route, "status": status}, count))
+                    counts[labels(route=route, status=status)] = count
                 if any(stats.by_bucket):
-                    durations += stats.histogram(route)
-        text = format_family("counter_http_requests_total", "HTTP requests.", counts, "counter")
+                    durations.update(stats.histogram(route))
+        text = format_metric("counter_http_requests_total", "HTTP requests.", counts)
         name = "counter_http_request_duration_seconds"
-        return text + format_family(name, "HTTP request latency.", durations, "histogram")
+        return text + _format_family(name, "HTTP request latency.", "histogram", durations)
