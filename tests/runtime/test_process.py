@@ -2,6 +2,7 @@
 
 import gc
 import os
+import platform
 import signal
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from tests.helpers import DEADLINE_S, PROGRAM, write_private
 # A sitecustomize module that removes the parts of the standard library that Windows lacks.
 HIDE_POSIX = """
 import os, select, signal, socket, sys
-sys.modules.update(fcntl=None, resource=None)
+sys.modules.update(ctypes=None, fcntl=None, resource=None)
 del os.statvfs, os.fstatvfs, os.geteuid, select.poll, socket.AF_UNIX
 del signal.pthread_sigmask, signal.sigwait, signal.SIGHUP
 """
@@ -57,6 +58,16 @@ def test_node_runs_without_posix_only_calls(start_process, tmp_path, monkeypatch
     assert "process_max_fds" not in metrics.text
     node.send_signal(signal.SIGTERM)
     assert node.wait() == 0
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="requires glibc")
+def test_threads_share_one_heap():
+    script = [
+        "import ctypes, threading, counter.runtime.portability",
+        "counter.runtime.portability.use_one_heap()",
+        "threading.Thread(target=ctypes.CDLL(None).malloc_stats).start()",
+    ]
+    assert run_python("-c", "\n".join(script)).stderr.count("Arena") == 1
 
 
 def test_missing_dependency_is_reported_in_one_line():
