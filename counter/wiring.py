@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 
 from counter import __version__
 from counter.api.context import AppContext
-from counter.api.internal import PeerGateway
 from counter.api.routes import Route, Router
 from counter.api.tokens import Tokens
 from counter.cluster.clocks import CheckedClock
@@ -20,6 +19,7 @@ from counter.node.joining import JoinProgress
 from counter.node.leaving import Drain
 from counter.node.startup import Startup
 from counter.node.waiting import PeerWaits
+from counter.protocol.gateway import PeerGateway
 from counter.protocol.messages import Member, Piggyback
 from counter.protocol.rpc import Dispatcher, Handlers, Rejections, Rpc
 from counter.protocol.seeds import Seeds

@@ -54,7 +54,8 @@ class PeerGateway:
             response = self._dispatcher.dispatch(endpoint, decode(body, endpoint.request))
         except PeerRejected as error:
             self._rejections.record(connection.address_string(), error)
-            raise self._reject(connection, 400, str(error)) from None
+            self._traffic.add(messages_refused=1)
+            raise HttpError(400, str(error)) from None
         except ValueError as error:
             raise self._reject(connection, 400, str(error)[:200]) from None
         content = encode(response)
