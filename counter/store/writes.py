@@ -3,9 +3,11 @@
 import math
 from dataclasses import dataclass
 
+from counter.crdt.changes import Batch
 from counter.crdt.errors import NotCounted, Reason
 from counter.crdt.identifiers import IncrementId
-from counter.crdt.windows import is_windowed, parse_window
+from counter.crdt.table import CounterTable
+from counter.crdt.windows import canonical_name, expiry_time, is_windowed, parse_window
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,13 +16,6 @@ class Bounds:
 
     minimum: float = -math.inf
     maximum: float = math.inf
-
-    def check(self, counter: str, value: int, amount: int, now: float) -> None:
-        """Raise NotCounted if a stored counter's `value` plus `amount` is outside the range."""
-        if not self.minimum <= value + amount <= self.maximum:
-            left_s = parse_window(counter).ends_at - now if is_windowed(counter) else 0
-            detail = "the new count would be below min or above max"
-            raise NotCounted(Reason.OUT_OF_BOUNDS, detail, left_s, count=value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +32,21 @@ class WriteOptions:
     at: float | None = None
     bounds: Bounds | None = None
     is_untrusted: bool = False
+
+    def check(self, batch: Batch, table: CounterTable, now: float) -> None:
+        """Raise NotCounted if a batch is for an expired window or would be out of bounds."""
+        for counter, amount in batch:
+            if self.at is not None and expiry_time(counter) <= now:
+                name = canonical_name(counter)
+                detail = f"{name} no longer retains that window; write with a longer KEEP"
+                raise NotCounted(Reason.WINDOW_EXPIRED, detail)
+            if self.bounds is None:
+                continue
+            value = table.value(counter)
+            if not self.bounds.minimum <= value + amount <= self.bounds.maximum:
+                left_s = parse_window(counter).ends_at - now if is_windowed(counter) else 0
+                detail = "the new count would be below min or above max"
+                raise NotCounted(Reason.OUT_OF_BOUNDS, detail, retry_after_s=left_s, count=value)
 
 
 NO_OPTIONS = WriteOptions()
