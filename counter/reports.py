@@ -148,7 +148,9 @@ class Report:
                 continue
             if self._windows is None or not isinstance(counter, Series):
                 yield listed_name(name, counter), current_value(counter, self._now)
-            elif counts := counter.counts[retained_rows(counter, self._windows, self._now)]:
+                continue
+            _, counts = counter.retained(self._windows, self._now)
+            if counts:
                 yield listed_name(name, counter), sum(counts)
 
     def largest(self, limit: int) -> dict[str, int]:
@@ -159,17 +161,17 @@ class Report:
         """Return the `total` of all counters, the number of `counters`, and their `windows`."""
         width = self._only_width()
         if width is None:
-            values = [value for _, value in self.totals()]
-            return {"total": sum(values), "counters": len(values), "windows": []}
+            totals = [total for _, total in self.totals()]
+            return {"total": sum(totals), "counters": len(totals), "windows": []}
         windows = Period().windows(width, 0, self._now) if self._windows is None else self._windows
         counts: defaultdict[int, int] = defaultdict(int)
         counters = 0
         for _, series in self._pace(self._matches.items()):
             assert isinstance(series, Series)
-            rows = retained_rows(series, windows, self._now)
-            if rows.start < rows.stop or self._windows is None:  # as in totals()
+            indexes, values = series.retained(windows, self._now)
+            if indexes or self._windows is None:  # as in totals()
                 counters += 1
-            for index, count in zip(series.indexes[rows], series.counts[rows], strict=True):
+            for index, count in zip(indexes, values, strict=True):
                 counts[index] += count
         return {"counters": counters, **describe_windows(counts, width, windows, self._now)}
 
@@ -211,7 +213,7 @@ def describe_series(series: Series, period: Period | None, now: float) -> dict[s
     index = windows.start if period and period.at else width.index_at(now)
     start, end = width.start_of(index), width.start_of(index + 1)
     fields: dict[str, object] = {
-        "count": series.value(index),
+        "count": window_counts(series, range(index, index + 1), now).get(index, 0),
         "window": {"start": format_time(start), "seconds": end - start},
     }
     if period and not period.at:
@@ -219,17 +221,11 @@ def describe_series(series: Series, period: Period | None, now: float) -> dict[s
     return fields
 
 
-def retained_rows(series: Series, windows: range, now: float) -> slice:
-    """Return a series' rows in a period, except expired ones that are still to be removed."""
-    oldest = series.width.index_at(now) - series.keep
-    return series.rows(max(windows.start, oldest), windows.stop)
-
-
 def window_counts(series: Series, windows: range, now: float) -> dict[int, int]:
     """Return {index: value} for the written windows of a series in a period, oldest first."""
-    rows = retained_rows(series, windows, now)
-    counts = dict.fromkeys(series.indexes[rows], 0)
-    for index, count in zip(series.indexes[rows], series.counts[rows], strict=True):
+    indexes, values = series.retained(windows, now)
+    counts = dict.fromkeys(indexes, 0)
+    for index, count in zip(indexes, values, strict=True):
         counts[index] += count
     return counts
 

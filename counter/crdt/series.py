@@ -2,8 +2,9 @@
 
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
+from itertools import compress
 
-from .windows import DEFAULT_KEEP, Width, Window, parse_window
+from .windows import DEFAULT_KEEP, MAX_KEEP, Width, Window, parse_window
 
 
 @dataclass(slots=True)
@@ -14,12 +15,14 @@ class Series:
 
     Attributes:
         keep: The longest retention of any row.
+        shortest_keep: No row's retention is shorter.
         generation: See CounterTable.copy().
         newest: The last row's window, while CounterTable may take its shortcut to that row.
     """
 
     width: Width
     keep: int
+    shortest_keep: int = MAX_KEEP
     generation: int = 0
     indexes: list[int] = field(default_factory=list)
     names: list[str] = field(default_factory=list)  # the stored names
@@ -33,6 +36,18 @@ class Series:
     def value(self, index: int) -> int:
         """Return the value of a window, or 0 if it has not been written."""
         return sum(self.counts[self.rows(index, index + 1)])
+
+    def retained(self, windows: range, now: float) -> tuple[list[int], list[int]]:
+        """Return the indexes and counts of the rows in a period that have not expired.
+
+        Expired rows stay in memory for a while, and for longer on some nodes than on others.
+        """
+        rows = self.rows(windows.start, windows.stop)
+        indexes, counts = self.indexes[rows], self.counts[rows]
+        if indexes and indexes[0] + self.shortest_keep < self.width.index_at(now):
+            is_retained = [parse_window(name).expires_at > now for name in self.names[rows]]
+            return list(compress(indexes, is_retained)), list(compress(counts, is_retained))
+        return indexes, counts
 
     def find(self, counter: str) -> int | None:
         """Return the row of a stored window, if it has one."""
@@ -52,6 +67,7 @@ class Series:
         self.names.insert(row, counter)
         self.counts.insert(row, 0)
         self.keep = max(self.keep, window.keep)
+        self.shortest_keep = min(self.shortest_keep, window.keep)
         return row
 
     def remove(self, row: int) -> None:
@@ -64,7 +80,7 @@ class Series:
     def copy(self, generation: int = 0) -> "Series":
         """Return a series that is not affected by changes to this one."""
         columns = self.indexes.copy(), self.names.copy(), self.counts.copy()
-        return Series(self.width, self.keep, generation, *columns)
+        return Series(self.width, self.keep, self.shortest_keep, generation, *columns)
 
 
 # A canonical name, with a plain counter's value or a series.
