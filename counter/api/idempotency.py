@@ -15,6 +15,7 @@ from counter.crdt.windows import DAY_S
 from counter.http.protocol import HttpError
 
 MAX_TTL_S = 40 * DAY_S
+MIN_AGE_LIMIT_S = 2  # times are rounded down, so even a new key can seem a second old
 
 KEY = re.compile(rf"[!-~]{{1,{MAX_KEY_LENGTH}}}")
 TTL = re.compile(r"[0-9]{1,9}")
@@ -43,7 +44,7 @@ def parse_key(headers: Mapping[str, str], grant: Grant, now: float, default_ttl_
     if "idempotency-ttl" in headers:
         ttl_s = _parse_ttl(headers["idempotency-ttl"])
     if timed := TIMED_KEY.fullmatch(key):
-        _check_age(int(timed[1]), not_before=now - ttl_s)
+        _check_age(now - int(timed[1]), ttl_s)
     return Key(grant.scope_key(key), ttl_s)
 
 
@@ -64,11 +65,11 @@ def _parse_session_key(key: str, grant: Grant, now: float, ttl_s: float) -> Key:
         raise HttpError(400, detail)
     session_id, home, number, created_at = match.groups()
     if created_at:
-        _check_age(int(created_at), not_before=now - ttl_s)
+        _check_age(now - int(created_at), ttl_s)
     return Key(f"{grant.scope_key(session_id)[:32]}/{home}", ttl_s, int(number))
 
 
-def _check_age(created_at: int, not_before: float) -> None:
-    if created_at + 1 < not_before:  # the client rounds the time down
+def _check_age(age_s: float, ttl_s: float) -> None:
+    if age_s > max(ttl_s, MIN_AGE_LIMIT_S):
         detail = "this idempotency key is older than its TTL, so a retry could count twice"
         raise HttpError(400, detail, problem_type="key-too-old")
