@@ -258,7 +258,7 @@ class _FakeRouter(Router):
             self._records[key] = _Record(content, increment_id, now + ttl_s)
         record = self._records[key]
         if record.content != content:
-            detail = "this idempotency key was already used for a different request"
+            detail = "this idempotency key belongs to a different request"
             raise _Rejected(detail, HTTPStatus.UNPROCESSABLE_ENTITY, "key-reused")
         counts = {name: self._find(name).total([starts[name]]) for name in amounts}
         fields = {"id": record.id, "count": next(iter(counts.values())), "counts": counts}

@@ -21,8 +21,6 @@ class Contact:
 class Seeds:
     """The seeds and their addresses. Thread-safe.
 
-    A seed is *missing* from some nodes if it leads neither to one of them nor to this node.
-
     Args:
         names: Each is HOST:PORT.
         own_id: This node's id.
@@ -66,7 +64,7 @@ class Seeds:
         return [at for at, contact in contacts if contact.node_id in ids or at in addresses]
 
     def missing(self, nodes: Collection[Target]) -> dict[str, list[str]]:
-        """Return the seeds that are missing from these nodes, each with the addresses to try."""
+        """Return the seeds that lead neither here nor to these nodes, with addresses to try."""
         return self._remaining(self.found_addresses(nodes))
 
     def are_all_down(self) -> bool:
