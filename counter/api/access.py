@@ -17,6 +17,7 @@ from counter.runtime.addresses import split_address
 from counter.runtime.config import Config
 
 ALLOWED_HEADERS = "Authorization, Content-Type, Idempotency-Key, Idempotency-TTL"
+MAX_ORIGIN = 300  # characters; a proxy takes a response with huge headers for a failed node
 PORT_SUFFIX = re.compile(r"\.?(:[0-9]*)?\Z")  # includes the trailing dot of an absolute name
 # An attacker cannot register an IP address or a name under .localhost (RFC 6761).
 SAFE_HOST = re.compile(r"[0-9.]+|\[[0-9a-f:.]+\]|([a-z0-9_-]+\.)*localhost")
@@ -57,8 +58,8 @@ def check_origin(head: RequestHead, allowed_origins: Sequence[str]) -> Headers:
     Raises:
         HttpError: The request is a write from an origin that is not allowed.
     """
-    origin = head.headers.get("origin")
-    if origin and ("*" in allowed_origins or origin in allowed_origins):
+    origin = head.headers.get("origin", "")
+    if origin in allowed_origins or ("*" in allowed_origins and 0 < len(origin) <= MAX_ORIGIN):
         headers: Headers = (
             ("Access-Control-Allow-Origin", origin),
             ("Access-Control-Allow-Methods", "GET, HEAD, POST, DELETE"),

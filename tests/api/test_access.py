@@ -109,3 +109,9 @@ def test_wildcard_origin_does_not_allow_credentials(start_node):
     headers = node.post("/increment", headers={"Origin": SHOP}).headers
     assert headers["Access-Control-Allow-Origin"] == SHOP
     assert "Access-Control-Allow-Credentials" not in headers
+
+
+def test_wildcard_origin_does_not_echo_an_oversized_one(start_node):
+    response = start_node(cors_origin=("*",)).post("/increment", headers={"Origin": SHOP * 500})
+    assert response.status_code == 403
+    assert "Access-Control-Allow-Origin" not in response.headers
