@@ -6,6 +6,7 @@ import logging
 import os
 import re
 import sqlite3
+import time
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ import pytest
 from counter.storage.datafile import DataFile
 from counter.store import CounterStore
 from counter_server import Node, main
-from tests.helpers import save, write_private
+from tests.helpers import save, wait_until, write_private
 from tests.runtime.test_tls import make_authority, make_certificate, openssl
 
 BACKUP = b'{"format": 2, "cluster": "counter"}\n{"end": true}\n'
@@ -67,6 +68,7 @@ def folder(tmp_path_factory):
         ("--data 2.0", "upgrade it with 2.1"),
         ("--data members", "is damaged"),
         ("--data no-members", "is damaged"),
+        ("export --data data", "now called backup"),
         ("backup --data missing", "does not exist"),
         ("backup --data empty", "is empty"),
         ("backup --data directory", "is a directory"),
@@ -112,13 +114,15 @@ def test_log_says_what_was_saved_and_loaded(start_process, start_node, tmp_path,
     data = str(tmp_path / "data")
     process = start_process("--data", data)
     process.client.post("/increments", json={"orders": 2, "visits@1d": 1})
+    process.client.post(f"/increment/idle@1h?at={int(time.time()) - 7200}")
+    wait_until(lambda: "counter_counters 2" in process.client.get("/metrics").text)
     process.process.terminate()
     assert process.wait() == 0
     *_, stopping, saved, stopped = process.log.splitlines()
     assert "stopping" in stopping
-    assert saved.endswith(f"data file saved: file={data} counters=2 windows=1")
+    assert saved.endswith(f"data file saved: file={data} counters=3 windows=2")
     assert stopped.endswith("stopped")
 
     caplog.set_level(logging.INFO)
     start_node(data=data)
-    assert f"data file loaded: file={data} counters=2 windows=1" in caplog.messages
+    assert f"data file loaded: file={data} counters=3 windows=2" in caplog.messages
