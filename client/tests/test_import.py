@@ -65,6 +65,27 @@ def test_count_may_return_to_an_earlier_value(run, load):
         assert run("get", "revised").stdout == f"{count}\n"
 
 
+def test_import_explains_how_to_keep_a_count_that_it_has_lowered(run, load):
+    load("rotated,100")
+    assert "import the earlier file again, with another --source" in load("rotated,30").stderr
+    load("rotated,100", options=["--source", "earlier"])
+    assert run("get", "rotated").stdout == "130\n"
+
+
+def test_import_explains_that_a_longer_keep_does_not_extend_earlier_rows(load):
+    load(f"raised@1d,{TODAY},1")
+    assert "`counter delete raised@1d:400`" in load(f"raised@1d:400,{TODAY},1").stderr
+
+
+def test_header_may_be_capitalized(load):
+    assert load("Name,Start,Count", "capitals,,1").status == 0
+
+
+def test_a_file_of_invalid_lines_does_not_flood_the_terminal(load):
+    errors = load(*["not CSV"] * 1000).stderr.splitlines()
+    assert (len(errors), errors[-1]) == (21, "counter: nothing was imported; problems: 1,000")
+
+
 def test_sources_add_up_and_a_dry_run_adds_nothing(run, load):
     assert "would add 5" in load("sources,5", options=["--dry-run"]).stdout
     for source in ("a", "b", "a"):

@@ -8,6 +8,7 @@ import shlex
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import lru_cache
+from math import inf
 from typing import Any, BinaryIO
 
 import click
@@ -23,6 +24,7 @@ from .reads import ReadCommand, prefix_argument, window_option
 HEADER = ["name", "start", "count"]
 SHORT_HEADER = ["name", "count"]
 MAX_AMOUNT = 2**53 - 1
+MAX_PROBLEMS_SHOWN = 20
 
 
 @click.command("export", cls=ReadCommand)
@@ -57,7 +59,8 @@ def import_counts(invocation: Invocation, file: BinaryIO, dry_run: bool, source:
     names = {slot.name for slot in rows}
     problems += check_names(counters, names)
     if problems:
-        click.echo("\n".join(problems), err=True)
+        click.echo("\n".join(problems[:MAX_PROBLEMS_SHOWN]), err=True)
+        report(f"nothing was imported; problems: {len(problems):,}")
         return ExitStatus.REFUSED
 
     existing = [name for name, _ in counters.counts(fresh=True)]
@@ -65,6 +68,8 @@ def import_counts(invocation: Invocation, file: BinaryIO, dry_run: bool, source:
     ledger = Ledger(counters, source)
     imported = ledger.read(counts)
     warn_if_deleted(imported, existing)
+    warn_if_keep_raised(imported, existing)
+    warn_if_lowered(counts, imported)
     if not dry_run:
         changes = sum(count != imported[slot] for slot, count in counts.items())
         with track_progress(invocation, changes) as on_progress:
@@ -109,7 +114,7 @@ def parse_rows(lines: Iterable[str], now: float) -> tuple[Counts, list[str]]:
     for number, line in enumerate(lines, start=1):
         try:
             [row] = csv.reader([line])
-            if line.strip() and row not in (HEADER, SHORT_HEADER):
+            if line.strip() and list(map(str.lower, row)) not in (HEADER, SHORT_HEADER):
                 slot, count = parse_row(row, now)
                 counts[slot] += count
         except (ValueError, csv.Error) as error:
@@ -170,8 +175,7 @@ def add_retentions(names: Collection[str], existing: Iterable[str]) -> dict[str,
         if (spec := window_spec(name)) and spec.keep:
             keeps[series_name(name)].append(spec.keep)
     for name in existing:
-        if spec := window_spec(name):
-            keeps[series_name(name)].append(spec.keep or DEFAULT_KEEP)
+        keeps[series_name(name)].append(keep_of(name))
 
     def full_name(name: str) -> str:
         series = series_name(name)
@@ -207,6 +211,29 @@ def warn_if_deleted(imported: Counts, existing: Iterable[str]) -> None:
         command = shlex.join(["counter", "delete", min(deleted)])
         report(f"skipping the old rows of counters deleted since their import: {len(deleted):,}")
         report(f"to restore one, run a command such as `{command}` and import again")
+
+
+def warn_if_keep_raised(imported: Counts, existing: Iterable[str]) -> None:
+    """Point out that a longer KEEP does not apply to the rows that were imported before."""
+    keeps = {series_name(name): keep_of(name) for name in existing}
+    names = {slot.name for slot, count in imported.items() if count}
+    if raised := [name for name in names if keep_of(name) > keeps.get(series_name(name), inf)]:
+        command = shlex.join(["counter", "delete", min(raised)])
+        report(f"rows imported earlier keep their shorter KEEP, in counters: {len(raised):,}")
+        report(f"to extend one, run a command such as `{command}` and import again")
+
+
+def keep_of(name: str) -> int:
+    """Return the retention of a listed or full name, or 0 for a plain counter."""
+    spec = window_spec(name)
+    return (spec.keep or DEFAULT_KEEP) if spec else 0
+
+
+def warn_if_lowered(counts: Counts, imported: Counts) -> None:
+    """Point out rows that reduce a count, since the file may be a sequel and not a revision."""
+    if lowered := sum(0 <= count < imported[slot] for slot, count in counts.items()):
+        report(f"rows that replace a higher count from an earlier import: {lowered:,}")
+        report("if both should count, import the earlier file again, with another --source")
 
 
 def print_summary(counts: Counts, imported: Counts, verb: str) -> None:
