@@ -231,14 +231,18 @@ class _FakeRouter(Router):
 
     def _match(self, query: Query) -> list[_Counter]:
         """Return the counters that a report covers, in name order."""
-        spec = window_spec(f"@{query.get('window')}")
-        window = spec.kind if spec else query.get("window")
+        window = query.get("window")
+        if window not in (None, "none"):
+            spec = window_spec(f"@{window}")
+            if spec is None:
+                raise _Rejected("window must be none, or a width such as 1h, 1d or 1mo")
+            window = spec.kind
         if window == "none" and _has_period(query):
             raise _Rejected("plain counters have no periods")
         return [
             counter
             for series, counter in sorted(self._counters.items())
-            if series.startswith(query["prefix"])
+            if series.startswith(series_name(query["prefix"]))
             and window in (None, counter.kind)
             and (counter.spec or not _has_period(query))
         ]
@@ -246,6 +250,8 @@ class _FakeRouter(Router):
     def _write(
         self, request: Request, action: str, query: Query, amounts: dict[str, int]
     ) -> Response:
+        if "at" in query and not any(map(window_spec, amounts)):
+            raise _Rejected("at requires a windowed counter, such as NAME@1d")
         starts = {name: self._find(name).start(query.get("at"), self._now()) for name in amounts}
         content = action, [(series_name(name), amounts[name]) for name in amounts]
         key, now = request.key or new_key(), self._now()
@@ -287,7 +293,7 @@ def _check_key(request: Request, now: float) -> float:
     ttl_s = DEFAULT_KEY_TTL_S if request.key_ttl is None else request.key_ttl
     if not MIN_KEY_TTL_S <= ttl_s <= MAX_KEY_TTL_S:
         raise _Rejected("key_ttl must be from 60 seconds to 40 days")
-    if (timed := TIMED_KEY.fullmatch(request.key)) and int(timed[1]) + 1 < now - ttl_s:
+    if (timed := TIMED_KEY.fullmatch(request.key)) and int(timed[1]) < now - ttl_s:
         raise _Rejected("this idempotency key is older than its TTL", problem="key-too-old")
     return ttl_s
 

@@ -92,6 +92,7 @@ def test_short_retention_is_reported(counters, caplog, report):
         {"start": midnight(1) + timedelta(hours=1)},
         {"end": TODAY},
         {"last": 1, "window": "none"},
+        {"last": 1, "window": "day"},
         {"at": TODAY, "last": 1},
         {"start": "yesterday"},
     ],
@@ -106,6 +107,15 @@ def test_write_outside_the_retention_is_refused(counters, days_ago, problem):
     with pytest.raises(Refused) as caught:
         counters.increment("site/a@1d", at=day(days_ago))
     assert caught.value.type == f"/problems/{problem}"
+
+
+def test_prefix_may_be_any_spelling_of_a_name(counters):
+    assert list(counters.counts("site/a@24h:3")) == [("site/a@1d:400", 4)]
+
+
+def test_plain_counter_takes_no_time(counters):
+    with pytest.raises(Refused):
+        counters.increment("site/plain", at=TODAY)
 
 
 def test_corrections(counters):
