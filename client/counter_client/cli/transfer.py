@@ -220,7 +220,7 @@ def warn_if_keep_raised(imported: Counts, existing: Iterable[str]) -> None:
     if raised := [name for name in names if keep_of(name) > keeps.get(series_name(name), inf)]:
         command = shlex.join(["counter", "delete", min(raised)])
         report(f"rows imported earlier keep their shorter KEEP, in counters: {len(raised):,}")
-        report(f"to extend one, run a command such as `{command}` and import again")
+        report(f"to extend one that has no other counts, run `{command}` and import again")
 
 
 def keep_of(name: str) -> int:
