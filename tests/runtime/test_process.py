@@ -74,7 +74,7 @@ def test_missing_dependency_is_reported_in_one_line():
     result = run_python("-S", "-E", PROGRAM)  # -S hides site-packages
     assert result.returncode == 1
     (line,) = result.stderr.splitlines()
-    assert line.startswith("missing dependency; run: ")
+    assert line.startswith("requests is not installed; run: ")
 
 
 @pytest.mark.parametrize(
