@@ -13,7 +13,7 @@ from counter.cluster.clocks import CheckedClock
 from counter.cluster.sync import SyncTable
 from counter.crdt.identifiers import new_replica
 from counter.http.server import Server
-from counter.node.expiry import expire
+from counter.node.expiry import Expiry
 from counter.node.handoff import Handoff
 from counter.node.joining import JoinProgress
 from counter.node.leaving import Drain
@@ -74,6 +74,7 @@ class Cluster:
         progress = JoinProgress(config, store, peers, seeds, sync, self.rejections)
         self.startup = Startup(progress, self.clock, sync, waiters, self._become_ready)
         self.waits = PeerWaits(store, peers, sync, gossip, self.replicator, waiters)
+        self._expiry = Expiry(store, peers, sync, self.clock)
         self._drain = Drain(config, peers, sync, gossip, self.handoff)
 
     def _attach(self, peer_id: str) -> Piggyback:
@@ -97,7 +98,7 @@ class Cluster:
         self.sync.sweep()
         self.replicator.sweep()
         if self.sync.has_caught_up:
-            expire(self._store, self.peers, self.sync, self.clock)
+            self._expiry.sweep()
 
     def leave(self) -> int:
         """Stop counting and leave. Return the number of increments that no peer has."""

@@ -1,0 +1,36 @@
+"""An idempotency record outlives every duplicate that it could reveal."""
+
+from dataclasses import replace
+
+from counter.crdt.identifiers import Key
+from counter.protocol.messages import SyncStatus
+from tests.helpers import send_changes
+
+TTL_S = 60
+KEY = Key("key", TTL_S)
+
+
+def test_a_record_is_kept_until_the_node_has_what_its_peer_had_when_it_acked(network):
+    network.config = replace(network.config, peer_timeout=10 * TTL_S)
+    node, peer = network.start("h1:1"), network.start("h2:1", ["h1:1"])
+    network.run(3)
+    network.partition(["h1:1"])
+    for each in (node, peer):
+        each.store.increment("a", 1, each.now(), KEY)
+    send_changes(node.store, peer.store)
+    node.cluster.sync.record_status(peer.id, SyncStatus(peer.store.vector()))
+    network.run(3 * TTL_S)
+
+    # The peer's duplicate arrives without its cancellation, so the node must detect it itself.
+    for page in peer.store.snapshot({peer.store.replica: 0}):
+        node.store.merge(page)
+    assert node.store.value("a", node.now()) == 1
+
+
+def test_records_expire_although_the_peers_are_always_a_little_ahead(network, trio):
+    trio[0].store.increment("a", 1, trio[0].now(), KEY)
+    for _ in range(3 * TTL_S):
+        for node in trio:
+            node.store.increment("unpushed", 1, node.now())
+        network.run(1)
+    assert [node.store.sizes()["idempotency_keys"] for node in trio] == [0, 0, 0]
