@@ -2,7 +2,7 @@
 
 import math
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from typing import AnyStr, Generic, TypeVar
@@ -13,17 +13,22 @@ MAX_CHUNK = 1024
 
 
 class SortedSet(Generic[AnyStr]):
-    """A sorted set of strings, split into chunks so that a change moves little memory."""
+    """A sorted set of strings, split into chunks so that a change moves little memory.
 
-    def __init__(self) -> None:
+    Args:
+        key: Returns the string by which an item is sorted and searched for, as in sorted().
+    """
+
+    def __init__(self, key: Callable[[AnyStr], AnyStr] | None = None) -> None:
+        self._key: Callable[[AnyStr], AnyStr] | None = key
         self._chunks: list[list[AnyStr]] = [[]]
         self._starts: list[AnyStr] = []  # the lower bound of each chunk but the first
 
     def add(self, item: AnyStr) -> None:
         """Insert an item that is not in the set."""
-        index = bisect_right(self._starts, item)
+        index = bisect_right(self._starts, self._key(item) if self._key else item, key=self._key)
         chunk = self._chunks[index]
-        insort(chunk, item)
+        insort(chunk, item, key=self._key)
         if len(chunk) > MAX_CHUNK:
             half = len(chunk) // 2
             self._chunks[index : index + 1] = chunk[:half], chunk[half:]
@@ -31,8 +36,8 @@ class SortedSet(Generic[AnyStr]):
 
     def remove(self, prefix: AnyStr) -> AnyStr:
         """Remove and return the first item that has a prefix. There must be one."""
-        index = bisect_right(self._starts, prefix)
-        position = bisect_left(self._chunks[index], prefix)
+        index = bisect_right(self._starts, prefix, key=self._key)
+        position = bisect_left(self._chunks[index], prefix, key=self._key)
         if position == len(self._chunks[index]):
             index, position = index + 1, 0
         item = self._chunks[index].pop(position)
@@ -42,12 +47,15 @@ class SortedSet(Generic[AnyStr]):
 
     def starting_at(self, start: AnyStr) -> Iterator[AnyStr]:
         """Iterate in order over the items from `start` onwards."""
-        chunks = self._chunks[bisect_right(self._starts, start) :]
-        chunks[0] = chunks[0][bisect_left(chunks[0], start) :]
+        chunks = self._chunks[bisect_right(self._starts, start, key=self._key) :]
+        chunks[0] = chunks[0][bisect_left(chunks[0], start, key=self._key) :]
         return chain.from_iterable(chunks)
 
     def with_prefix(self, prefix: AnyStr, start: AnyStr, limit: int | None) -> list[AnyStr]:
-        """Return up to `limit` items that have a prefix, in order from `start` onwards."""
+        """Return up to `limit` items that have a prefix, in order from `start` onwards.
+
+        The set must not have a `key`.
+        """
         start = max(prefix, start)
         items: list[AnyStr] = []
         for chunk in self._chunks[bisect_right(self._starts, start) :]:
