@@ -65,7 +65,7 @@ class Cluster:
         self.clock = CheckedClock(peers, wall, timing.monotonic)
 
         # The two protocols. Heartbeats carry what replication and the clock need to compare.
-        listener = Listener(attach=self._attach, receive=self._receive)
+        listener = Listener(self._attach, self._receive, acknowledge=sync.record_acked_beat)
         self.gossip = gossip = Gossip(config, peers, seeds, rpc, listener)
         self.replicator = Replicator(config, store, peers, sync, rpc)
 
@@ -82,7 +82,7 @@ class Cluster:
 
     def _receive(self, peer: Peer, piggyback: Piggyback, asked_at: float | None) -> None:
         self.clock.record(peer, piggyback.wall_time, asked_at)
-        self.sync.record_status(peer.id, piggyback.status, asked_at)
+        self.sync.record_status(peer.id, piggyback.status)
         self.replicator.reconcile(peer)
 
     def _become_ready(self) -> None:
