@@ -1,4 +1,4 @@
-"""Every POSIX-only call that the node makes, each with a fallback."""
+"""Every call that only some operating systems have, each with a fallback."""
 
 import contextlib
 import importlib
@@ -7,6 +7,7 @@ import platform
 import signal
 import socket
 import sqlite3
+import sys
 from types import ModuleType
 
 
@@ -74,6 +75,12 @@ def lock_file(path: str) -> contextlib.ExitStack:
             except sqlite3.OperationalError as error:
                 raise BlockingIOError(str(error)) from None
         return stack.pop_all()
+
+
+def cancel_blocked_calls(sock: socket.socket) -> None:
+    """Make a blocked recv() or send() raise OSError on Windows, where shutdown() leaves it."""
+    if sys.platform == "win32" and ctypes:
+        ctypes.windll.kernel32.CancelIoEx(ctypes.c_void_p(sock.fileno()), None)
 
 
 def filesystem_id(path: str) -> int:
