@@ -1,5 +1,6 @@
 """Start-up and supervision in a degraded environment."""
 
+import ast
 import gc
 import os
 import platform
@@ -68,6 +69,14 @@ def test_threads_share_one_heap():
         "threading.Thread(target=ctypes.CDLL(None).malloc_stats).start()",
     ]
     assert run_python("-c", "\n".join(script)).stderr.count("Arena") == 1
+
+
+def test_old_python_is_reported_in_one_line():
+    ast.parse(PROGRAM.read_bytes(), feature_version=(3, 8))  # or the check would never run
+    result = run_python("-c", "import sys; sys.version_info = (3, 9); import counter_server")
+    assert result.returncode == 1
+    (line,) = result.stderr.splitlines()
+    assert line.startswith("Python 3.10 or later is required")
 
 
 def test_missing_dependency_is_reported_in_one_line():
