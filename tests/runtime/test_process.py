@@ -7,6 +7,7 @@ import platform
 import signal
 import subprocess
 import sys
+import zipapp
 
 import pytest
 
@@ -69,6 +70,19 @@ def test_threads_share_one_heap():
         "threading.Thread(target=ctypes.CDLL(None).malloc_stats).start()",
     ]
     assert run_python("-c", "\n".join(script)).stderr.count("Arena") == 1
+
+
+def test_node_runs_from_a_zip_file(start_process, tmp_path):
+    def is_server_file(path):
+        return path.parts[0] == "counter" or path.parts[0].endswith(".py")
+
+    archive = tmp_path / "counter.pyz"
+    zipapp.create_archive(
+        PROGRAM.parent, archive, main="counter_server:main", filter=is_server_file
+    )
+    node = start_process(program=(sys.executable, archive)).client
+    assert "dashboard/main.js" in node.get("/", headers={"Accept": "text/html"}).text
+    assert "/increment" in node.get("/openapi.json").json()["paths"]
 
 
 def test_old_python_is_reported_in_one_line():
