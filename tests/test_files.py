@@ -43,7 +43,7 @@ def folder(tmp_path_factory):
     write_private(folder / "cut.crt", (folder / "node.crt").read_text()[:200])
     for name, statement in {
         "data": "",
-        "2.0": "PRAGMA user_version = 4",
+        "future": "PRAGMA user_version = 99",
         "members": "UPDATE cluster SET node = '5'",
     }.items():
         save(folder / name, CounterStore(), "counter")
@@ -65,10 +65,9 @@ def folder(tmp_path_factory):
         ("--data binary", "binary data"),
         ("--data csv", "counter import"),
         ("--data backup", "counter_server.py restore"),
-        ("--data 2.0", "upgrade it with 2.1"),
+        ("--data future", "the version that wrote it"),
         ("--data members", "is damaged"),
         ("--data no-members", "is damaged"),
-        ("export --data data", "now called backup"),
         ("backup --data missing", "does not exist"),
         ("backup --data empty", "is empty"),
         ("backup --data directory", "is a directory"),
