@@ -25,8 +25,8 @@ class WriteOptions:
     Attributes:
         at: The Unix time that selects the window, if it is not the current one.
         bounds: The range in which the counter's local value must end up.
-        is_untrusted: The write may create a counter or window only while the store is under half
-            of its limits, so that a flood leaves room for other writes.
+        is_untrusted: The write may use only a share of the store's limits, so that a flood leaves
+            room for other writes. See limits.py.
     """
 
     at: float | None = None

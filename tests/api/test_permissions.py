@@ -152,12 +152,35 @@ def test_flood_leaves_half_of_a_limit_to_the_owner(start_guarded, limit):
     assert node.post("/increments", json={"a@1d": 1, "b@1d": 1}, headers=OWNER).ok
 
 
-def test_flood_cannot_revive_idle_counters(start_guarded):
-    node = start_guarded(max_counters=2)
-    last_week = time.time() - 7 * 86_400
-    assert node.post(f"/increment/views/idle@1d:400?at={last_week}", headers=OWNER).ok
-    assert node.post("/increment/views/new@1d").ok
-    assert get_problem(node.post("/increment/views/idle@1d")) == (507, "counters-full")
+def count_as_owner(node, name, days_ago):
+    at = time.time() - days_ago * 86_400
+    assert node.post(f"/increment/{name}?at={at}", headers=OWNER).ok
+
+
+@pytest.mark.parametrize("limit", ["max_counters", "max_windows"])
+def test_flood_does_not_stop_an_existing_page_from_starting_a_day(start_guarded, limit):
+    node = start_guarded(**{limit: 10})
+    count_as_owner(node, "views/home@1d:400", days_ago=2)
+    statuses = [node.post(f"/increment/views/spam-{n}@1d").status_code for n in range(6)]
+    assert statuses == [200] * 4 + [507] * 2
+    assert node.post("/increment/views/home@1d").json()["count"] == 1
+
+
+def test_flood_gets_no_new_share_on_the_next_day(start_guarded):
+    node = start_guarded(max_counters=4)
+    for page in "ab":
+        count_as_owner(node, f"views/{page}@1d:400", days_ago=2)
+    assert get_problem(node.post("/increment/views/c@1d")) == (507, "counters-full")
+    assert node.delete("/count/views/a@1d", headers=OWNER).ok
+    assert node.post("/increment/views/c@1d").ok
+
+
+def test_existing_pages_leave_the_last_windows_to_the_owner(start_guarded):
+    node = start_guarded(max_windows=10)
+    for page in range(9):
+        count_as_owner(node, f"views/{page}@1d:400", days_ago=2)
+    assert get_problem(node.post("/increment/views/0@1d")) == (507, "windows-full")
+    assert node.post("/increment/billing@1d", headers=OWNER).ok
 
 
 def test_anonymous_watchers_get_half_of_the_streams(start_guarded):
