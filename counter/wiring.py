@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from counter import __version__
 from counter.api.context import AppContext
+from counter.api.limits import LimitWarnings
 from counter.api.routes import Route, Router
 from counter.api.tokens import Tokens
 from counter.cluster.clocks import CheckedClock
@@ -161,6 +162,7 @@ class Components:
             traffic=self.transport.traffic,
             connections=self.server.connections,
             request_metrics=RequestMetrics(route.path for route in public_routes),
+            limit_warnings=LimitWarnings(time.monotonic),
         )
         dispatcher = Dispatcher(own.id, internal_routes(cluster))
         gateway = PeerGateway(config, signer, dispatcher, cluster.rejections, self.app.traffic)

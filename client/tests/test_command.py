@@ -200,6 +200,14 @@ def test_status_reports_problems(run, scripted_node, monkeypatch):
     )
 
 
+def test_status_reports_writes_that_were_rejected_at_a_limit(run):
+    with run_node("--max-counters", "1") as url:
+        requests.post(f"{url}/increments", json={"a": 1, "b": 1}, timeout=60)
+        status, output, _ = run("status", "--servers", url)
+    assert status == 3
+    assert f"! {url} is rejecting writes: this node has used all of --max-counters\n" in output
+
+
 def test_status_reports_a_failed_capacity_check(run, scripted_node):
     own = {"id": "a", "address": "", "version": "1", "data": None}
     view = response(200, {"self": own, "peers": []})

@@ -82,6 +82,8 @@ def inspect_cluster(counters: Counters) -> tuple[list[str], list[str]]:
             problems.append(f"{url} is still joining the cluster")
         if (data := view["self"]["data"]) and not data["ok"]:
             problems.append(f"{url} cannot write its data file: {data['error']}")
+        for warning in view["self"].get("limit_warnings", []):  # a 3.0 node does not send them
+            problems.append(f"{url} is rejecting writes: {warning['detail']}")
         if metrics.status == 200:
             usages = describe_high_usage(metrics.body.decode())
             problems += [f"{url} is using {usage}" for usage in usages]
