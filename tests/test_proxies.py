@@ -4,7 +4,6 @@ import contextlib
 import http.client
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -15,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from tests.helpers import DEADLINE_S, PROGRAM, Client, wait_until, write_private
+from tests.helpers import DEADLINE_S, PROGRAM, Client, require_program, wait_until, write_private
 
 pytestmark = pytest.mark.heavy
 
@@ -65,8 +64,7 @@ def start_proxy(recipe, tmp_path):
                 config = config.replace(f"127.0.0.1:{placeholder}", address)
             prepare = prepare_nginx if recipe == "nginx.conf" else prepare_caddy
             command = prepare(config, tmp_path)
-            if "CI" not in os.environ and shutil.which(command[0]) is None:
-                pytest.skip(f"{command[0]} is not installed")
+            require_program(command[0])
             environment = os.environ | {"HOME": str(tmp_path)}  # where Caddy saves its state
             process = stack.enter_context(subprocess.Popen(command, env=environment))
             stack.callback(process.terminate)

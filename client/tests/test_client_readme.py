@@ -1,5 +1,6 @@
 """Runs the client README's examples and the Python examples in the server's documentation."""
 
+import importlib
 import os
 import re
 import subprocess
@@ -29,6 +30,7 @@ def cluster(tmp_path):
 
 
 def test_documented_examples_run(cluster, tmp_path):
+    importlib.import_module("click")  # skips the test if it is missing
     documents = [CLIENT / "README.md", CLIENT.parent / "README.md", *DOCUMENTS]
     python_program = "".join(find_examples(path, "python") for path in documents)
     shell_program = find_examples(CLIENT / "README.md", "sh")

@@ -4,7 +4,6 @@ import io
 import random
 import re
 
-import h11
 import pytest
 
 from counter.http import protocol
@@ -187,6 +186,8 @@ def make_mutated_input(rng):
 
 def read_with_h11(data):
     """Return the requests in `data` as h11 reads them, until it rejects one."""
+    import h11
+
     requests = []
     while True:
         data = re.sub(rb"\A(\r\n)+", b"", data)  # h11 rejects empty lines before a request

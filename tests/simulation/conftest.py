@@ -2,12 +2,12 @@
 
 import pytest
 
-from tests.simulation.network import simulated_network
-
 
 @pytest.fixture
 def network(request):
     """An empty network. Parametrize it indirectly to use other random seeds."""
+    from tests.simulation.network import simulated_network  # needs greenlet, which is optional
+
     with simulated_network(seed=getattr(request, "param", 1)) as network:
         yield network
 
