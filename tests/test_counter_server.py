@@ -114,7 +114,8 @@ def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monke
     """The node reports start-up through sd_notify and reloads on SIGHUP."""
     tokens = tmp_path / "tokens"
     write_private(tokens, "read old")
-    socket_path = str(tmp_path / "socket")
+    monkeypatch.chdir(tmp_path)
+    socket_path = "socket"  # on macOS, the absolute path would be too long for a socket
     monkeypatch.setenv("NOTIFY_SOCKET", socket_path)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(socket_path)

@@ -14,8 +14,8 @@ import pytest
 from counter.storage.datafile import DataFile
 from counter.store import CounterStore
 from counter_server import Node, main
+from tests.certificates import make_authority, make_certificate, openssl
 from tests.helpers import save, wait_until, write_private
-from tests.runtime.test_tls import make_authority, make_certificate, openssl
 
 BACKUP = b'{"format": 2, "cluster": "counter"}\n{"end": true}\n'
 CONTENTS = {

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.certificates import make_authority, make_certificate
 from tests.helpers import PROGRAM, run_program, wait_until
-from tests.runtime.test_tls import make_authority, make_certificate
 
 pytestmark = pytest.mark.heavy
 

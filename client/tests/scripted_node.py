@@ -81,9 +81,10 @@ class ScriptedNode:
 
     def close(self):
         self._closing.set()
-        self._socket.shutdown(socket.SHUT_RDWR)
+        with contextlib.suppress(OSError):  # only Linux can shut down a listening socket
+            self._socket.shutdown(socket.SHUT_RDWR)
+        self._socket.close()  # elsewhere, this is what wakes accept()
         self._accept_thread.join()
-        self._socket.close()
         self.disconnect()
         for thread in self._connection_threads:
             thread.join(5)

@@ -20,7 +20,7 @@ from counter_client import Unreachable, __version__
 from counter_client.testing import run_node
 from scripted_node import COUNTED, CUT, HANG, INCREMENT_ID, response
 
-from tests.helpers import wait_until
+from tests.helpers import run_program, wait_until
 
 CLIENT = Path(__file__).parents[1]
 COMMAND = [sys.executable, "-m", "counter_client"]
@@ -325,6 +325,8 @@ def test_progress_on_a_terminal(run, unhealthy_status, monkeypatch):
 )
 def test_bash_completion(run, tmp_path, words, expected):
     """Bash splits words at colons and replaces only the last piece."""
+    if run_program("bash", "-c", "echo $BASH_VERSION").startswith("3."):
+        pytest.skip("completion requires a later Bash than the one that macOS ships")
     run("incr", "tab:b:c")
     (tmp_path / "counter").write_text(f'#!/bin/sh\nexec {shlex.join(COMMAND)} "$@"')
     (tmp_path / "counter").chmod(0o755)
