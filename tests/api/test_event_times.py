@@ -29,6 +29,9 @@ def test_late_event_and_refund_land_in_their_own_window(node, at, month):
         ("x@1d?at=yesterday", "about:blank"),
         ("x@1d?at=2024-02-30T00:00:00Z", "about:blank"),
         ("x@1d?at=2024-02-01T00:00:00", "about:blank"),
+        ("x@12mo:1000?at=2026", "about:blank"),
+        ("x@12mo:1000?at=202602", "about:blank"),
+        ("x@12mo:1000?at=20260201", "about:blank"),
         ("x?at=1709251200", "about:blank"),
         ("x@1mo?at=1709251200000", "/problems/time-in-future"),
         ("x@1d?at=1709251200", "/problems/window-expired"),
@@ -69,3 +72,9 @@ def test_a_reset_that_waited_for_the_node_to_join_sets_the_current_window(node, 
     monkeypatch.setattr("counter.api.increments.require_joined", wait_until_tomorrow)
     node.post("/reset/quota@1d?to=5")
     assert node.count("quota@1d") == 5
+
+
+def test_a_year_is_not_read_as_a_unix_time_in_1970(node):
+    assert node.get(f"/count/{SERIES}?at=2026").status_code == 400
+    assert node.get("/sum?from=2025&to=2026").status_code == 400
+    assert node.get(f"/count/{SERIES}?from=0").ok
