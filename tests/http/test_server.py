@@ -167,6 +167,18 @@ def test_server_recovers_from_a_thread_shortage(send, monkeypatch, error):
     assert read_status(send(make_request("/"))) == 200
 
 
+def test_open_connections_give_way_while_new_ones_are_queuing(server, send, monkeypatch):
+    sleep = Mock()
+    monkeypatch.setattr("counter.http.fairness.sleep", sleep)
+    monkeypatch.setattr("counter.http.fairness.ACCEPTS_PER_PAUSE", 10**9)
+    monkeypatch.setattr("counter.http.fairness.MAX_PAUSE_S", DEADLINE_S)
+    monkeypatch.setattr("counter.http.fairness.SLOW_ACCEPT_S", -1)
+    with server.connections._lock:  # holds up the accept thread
+        clients = [send(make_request("/")) for _ in range(3)]
+    assert [read_status(client) for client in clients] == [200] * 3
+    wait_until(lambda: sleep.called)
+
+
 def test_stop_closes_a_stream_that_is_never_idle(server, send):
     assert read_status(send(make_request("/busy"))) == 200
     assert server.stop(DEADLINE_S)
