@@ -1,7 +1,6 @@
 """Creates a node's components and connects them. Nothing here starts a thread."""
 
 import ipaddress
-import logging
 import time
 from collections.abc import Callable, Sequence
 
@@ -39,8 +38,6 @@ from counter.store import CounterStore
 from peers import Gossip, Listener, Peer, PeerTable
 from replication import Replicator
 
-log = logging.getLogger("counter.server")
-
 
 class Cluster:
     """The components that deal with other nodes. The simulation runs this class too."""
@@ -73,8 +70,8 @@ class Cluster:
         # What builds on them.
         self.handoff = Handoff(store, rpc)
         progress = JoinProgress(config, store, peers, seeds, sync, self.rejections)
-        self.startup = Startup(progress, self.clock, sync, waiters, self._become_ready)
-        self.waits = PeerWaits(store, peers, sync, gossip, self.replicator, waiters)
+        self.startup = Startup(progress, self.clock, peers, sync, gossip, self.handoff, waiters)
+        self.waits = PeerWaits(store, peers, seeds, sync, gossip, self.replicator, waiters)
         self._expiry = Expiry(store, peers, sync, self.clock)
         self._drain = Drain(config, peers, sync, gossip, self.handoff)
 
@@ -85,12 +82,6 @@ class Cluster:
         self.clock.record(peer, piggyback.wall_time, asked_at)
         self.sync.record_status(peer.id, piggyback.status)
         self.replicator.reconcile(peer)
-
-    def _become_ready(self) -> None:
-        self.handoff.ask_for_replica(self.peers.reachable())
-        self.sync.has_caught_up = True
-        log.info("ready: peers=%d", len(self.peers.active()))
-        self.gossip.send_heartbeats(self.peers.reachable())  # joining peers may be waiting for us
 
     def sweep(self) -> None:
         """Check the clock, and free what is no longer needed. Call this periodically."""
@@ -171,7 +162,8 @@ class Components:
     def save_members(self) -> None:
         """Have the member list saved in the data file, if there is one."""
         if self.writer:
-            self.writer.set_metadata(dump_members(self.app.peers, self._config.peer_timeout))
+            members = dump_members(self.app.peers, self._config.peer_timeout, time.time())
+            self.writer.set_metadata(members)
 
 
 def _choose_address(config: Config, server: Server) -> str:

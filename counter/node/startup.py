@@ -1,37 +1,49 @@
 """The thread that takes a new node from joining to ready."""
 
+import logging
 import threading
-from collections.abc import Callable
 
 from counter.cluster.clocks import CheckedClock
 from counter.cluster.sync import SyncTable
+from counter.node.handoff import Handoff
 from counter.node.joining import JoinProgress
 from counter.runtime import timing
 from counter.runtime.waiters import Waiters
+from peers import Gossip, PeerTable
+
+log = logging.getLogger("counter.server")
 
 POLL_S = 0.02
 
 
 class Startup:
-    """Waits until the node has caught up and has checked its clock. Thread-safe.
+    """Takes a new node through the steps of joining. Thread-safe.
 
-    Args:
-        become_ready: Called once the node has caught up. It sets `sync.has_caught_up`.
+    1. It looks for its cluster, until it meets a node that has caught up or a moment has passed.
+    2. It downloads what its peers have, and asks them for a spare replica. Now it can count.
+    3. It waits for the seeds and members that are still silent. Now it has caught up.
+
+    On the way, it compares its clock with those of its peers.
     """
 
     def __init__(
         self,
         progress: JoinProgress,
         clock: CheckedClock,
+        peers: PeerTable,
         sync: SyncTable,
+        gossip: Gossip,
+        handoff: Handoff,
         waiters: Waiters,
-        become_ready: Callable[[], None],
     ) -> None:
         self._progress = progress
         self._clock = clock
+        self._peers = peers
         self._sync = sync
+        self._gossip = gossip
+        self._handoff = handoff
         self._waiters = waiters
-        self._become_ready = become_ready
+        self._is_in_step = False  # whether step 2 is done, for all peers that it has met so far
         self._started_at = timing.monotonic()
         self._thread = threading.Thread(target=self._run, name="startup", daemon=True)
 
@@ -49,6 +61,14 @@ class Startup:
         """Return whether the node has the cluster's counts, or has given up waiting for them."""
         return self._sync.has_caught_up
 
+    def accepts_writes(self) -> bool:
+        """Return whether the node may count.
+
+        An earlier write would start a new replica although a peer has a spare one, and would
+        not know the retention of its counter.
+        """
+        return self._is_in_step or self.has_caught_up()
+
     @property
     def obstacle(self) -> str:
         """Why the node has not caught up yet."""
@@ -60,13 +80,27 @@ class Startup:
 
     def _run(self) -> None:
         while not self._sync.is_stopping:
-            progress, elapsed_s = self._progress, self.uptime_s()
-            stop_waiting = progress.expects_no_more_peers(elapsed_s)
-            if stop_waiting or progress.knows_cluster(elapsed_s):
-                self._clock.check_at_startup(stop_waiting=stop_waiting)
-            if not self.has_caught_up() and progress.is_complete(elapsed_s):
-                self._become_ready()
+            self._advance(self.uptime_s())
             self._waiters.notify()
             if self.has_caught_up() and not self._clock.is_unchecked():
                 return
             timing.sleep(POLL_S)
+
+    def _advance(self, elapsed_s: float) -> None:
+        knows_cluster = self._progress.knows_cluster(elapsed_s)
+        stop_waiting = self._progress.expects_no_more_peers(elapsed_s)
+        if knows_cluster or stop_waiting:
+            self._clock.check_at_startup(stop_waiting=stop_waiting)
+        if self.has_caught_up():
+            return
+        if not knows_cluster:
+            self._gossip.reconnect_to_a_seed()  # a load balancer may have led to a new node
+        is_in_step = knows_cluster and not self._progress.is_catching_up()
+        is_complete = self._progress.is_complete(elapsed_s)
+        if is_complete or (is_in_step and not self._is_in_step):
+            self._handoff.ask_for_replica(self._peers.reachable())
+        if is_complete:
+            self._sync.has_caught_up = True
+            log.info("ready: peers=%d", len(self._peers.active()))
+            self._gossip.send_heartbeats(self._peers.reachable())  # others may be waiting for us
+        self._is_in_step = is_in_step

@@ -35,6 +35,7 @@ class Seeds:
         self._lock = threading.Lock()  # guards changes to the dicts below
         self._addresses: dict[str, list[str]] = {name: [] for name in names}
         self._contacts: dict[str, Contact] = {}  # keyed by address
+        self._has_led_to_a_peer = False
 
     def resolve(self, name: str) -> None:
         """Look up a seed. If that fails, it keeps its previous addresses."""
@@ -49,6 +50,7 @@ class Seeds:
         with self._lock:
             if responder.address in self._contacts:
                 self._contacts[responder.address] = Contact(responder.id)
+                self._has_led_to_a_peer |= responder.id != self._own_id
 
     def record_failure(self, address: str, error: PeerError) -> None:
         """Record a failed attempt to join at an address, if that belongs to a seed."""
@@ -62,6 +64,14 @@ class Seeds:
         addresses = {node.address for node in nodes}
         contacts = self._contacts.items()
         return [at for at, contact in contacts if contact.node_id in ids or at in addresses]
+
+    def responsive_addresses(self) -> list[str]:
+        """Return the addresses at which any node has responded, including this one."""
+        return [address for address, contact in self._contacts.items() if contact.node_id]
+
+    def unreached(self) -> list[str]:
+        """Return the seeds other than this node, unless one of them has ever led to a peer."""
+        return [] if self._has_led_to_a_peer else list(self._remaining(()))
 
     def missing(self, nodes: Collection[Target]) -> dict[str, list[str]]:
         """Return the seeds that lead neither here nor to these nodes, with addresses to try."""
