@@ -30,7 +30,7 @@ from .results import (
 from .transport.sessions import new_key
 from .transport.settings import read_token
 
-__version__ = "3.0.0"
+__version__ = "3.1.0"
 __all__ = [
     "Buffer",
     "Cluster",
