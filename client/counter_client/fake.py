@@ -224,7 +224,9 @@ class _FakeRouter(Router):
     def _find(self, name: str) -> _Counter:
         """Return a counter as a write sees it: with the longer of its own KEEP and the name's."""
         series, spec = series_name(name), window_spec(name)
-        counter = self._counters.get(series, _Counter(series, spec))
+        if series not in self._counters:
+            return _Counter(series, spec and replace(spec, keep=spec.keep or spec.default_keep))
+        counter = self._counters[series]
         if spec and spec.keep and counter.spec and spec.keep > (counter.spec.keep or DEFAULT_KEEP):
             return replace(counter, spec=spec)
         return counter

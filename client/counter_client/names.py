@@ -15,7 +15,8 @@ from .times import DAY_S
 MAX_NAME_BYTES = 256
 MAX_BATCH_NAMES = 1000
 MAX_BODY_BYTES = 63 * 1024  # nodes accept 64 KiB
-DEFAULT_KEEP = 60
+DEFAULT_KEEP = 60  # also the retention of any counter that is listed without a KEEP
+DEFAULT_DAILY_KEEP = 400
 
 UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": DAY_S, "w": 7 * DAY_S}
 FIRST_MONDAY = -3 * DAY_S  # weeks start on Monday, but the Unix epoch was a Thursday
@@ -58,6 +59,11 @@ class WindowSpec:
     def kind(self) -> str:
         """The width with its unit, such as "1d"."""
         return f"{self.width}{self.unit}"
+
+    @property
+    def default_keep(self) -> int:
+        """The retention of a new counter whose name does not give one."""
+        return DEFAULT_DAILY_KEEP if self.kind == "1d" else DEFAULT_KEEP
 
     @property
     def is_whole_days(self) -> bool:

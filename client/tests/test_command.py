@@ -69,8 +69,8 @@ def test_reads_take_a_period(run):
         run("incr", f"period/{name}@1d", amount, "--at", days_ago(days))
     run("incr", "period/a@1h")
     week = ["period/", "--window", "1d", "--last", 7, "--fresh"]
-    assert run("ls", *week).stdout == "period/a@1d\t21\nperiod/b@1d\t300\n"
-    assert run("top", *week, "-n", 1).stdout == "period/b@1d\t300\n"
+    assert run("ls", *week).stdout == "period/a@1d:400\t21\nperiod/b@1d:400\t300\n"
+    assert run("top", *week, "-n", 1).stdout == "period/b@1d:400\t300\n"
     assert run("sum", *week).stdout == "321\n"
     assert run("sum", *week, "--by-window").stdout.split()[1::2][-3:] == ["20", "300", "1"]
     assert json.loads(run("sum", *week, "--json").stdout)["counters"] == 2
@@ -79,7 +79,7 @@ def test_reads_take_a_period(run):
     yesterday = ["--from", days_ago(1), "--to", days_ago(0)]
     assert run("history", "period/b@1d", *yesterday).stdout == f"{days_ago(1)}T00:00:00Z\t300\n"
     rows = run("export", "period/b", *yesterday).stdout
-    assert rows == f"name,start,count\nperiod/b@1d,{days_ago(1)}T00:00:00Z,300\n"
+    assert rows == f"name,start,count\nperiod/b@1d:400,{days_ago(1)}T00:00:00Z,300\n"
 
 
 def test_incr_respects_bounds(run):

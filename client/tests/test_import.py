@@ -134,13 +134,13 @@ def test_deleted_counter_can_be_imported_again(run, load, counter_node, monkeypa
 
     def load_both_sources():
         for source in ("x", "y"):
-            load(f"gone/a@1d:90,{TODAY},5", "gone/b,7", options=["--source", source])
+            load(f"gone/a@1d:400,{TODAY},5", "gone/b,7", options=["--source", source])
 
     load_both_sources()
     run("delete", *selection)
     run("incr", "gone/a@1d", 100)
     load_both_sources()
-    assert run("ls", "gone/").stdout == "gone/a@1d:90\t110\ngone/b\t14\n"
+    assert run("ls", "gone/").stdout == "gone/a@1d:400\t110\ngone/b\t14\n"
 
 
 def test_replayed_deletion_does_not_make_an_import_count_twice(run, load):

@@ -88,7 +88,7 @@ NamedCounter = tuple[str, int | Series]
 
 
 def listed_name(name: str, counter: int | Series) -> str:
-    """Return a counter's name in listings, which show any retention other than the default."""
+    """Return a counter's name in listings, which show any retention other than 60."""
     if isinstance(counter, Series) and counter.keep != DEFAULT_KEEP:
         return f"{name}:{counter.keep}"
     return name

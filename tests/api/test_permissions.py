@@ -22,7 +22,7 @@ OWNER, ACME, PAGE = ({"Authorization": f"Bearer {token}"} for token in ("owner",
 SECRET_VALUE = 987_654_321_987
 COUNTS = {
     "billing": SECRET_VALUE,
-    "billing@1d": SECRET_VALUE,
+    "billing@1d:400": SECRET_VALUE,
     "jobs/done": 1,
     "usage/acme/api": 3,
     "usage/acme/disk": 2,

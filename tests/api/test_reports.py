@@ -36,6 +36,14 @@ def test_a_batch_passes_a_longer_retention_on_to_its_later_names():
     assert stored(store) == {"v@1h:60/0": 1, "v@1h:400/0": 6}
 
 
+def test_only_new_daily_counters_keep_400_windows_by_default(node):
+    node.post("/increment/keep/old@1d:60")
+    node.post("/increments", json={"keep/old@1d": 1, "keep/new@24h": 1, "keep/new@1h": 1})
+    listing = node.get("/counts?prefix=keep/").json()["counts"]
+    assert listing == {"keep/new@1d:400": 1, "keep/new@1h": 1, "keep/old@1d": 2}
+    assert node.get("/count/keep/unwritten@1d?last=401").ok
+
+
 def test_a_prefix_with_a_retention_matches_only_its_own_width(node):
     node.post("/increment/usage/b@1m:5")
     assert node.get("/counts?prefix=usage/b@1m:5").json()["counts"] == {"usage/b@1m:5": 1}
