@@ -99,9 +99,6 @@ class Report:
             covers the current window of each series, or in rows() all of them.
         now: The Unix time.
         pace: Wraps every loop over the counters, so that the caller can slow it down.
-
-    Attributes:
-        incomplete: The number of matches whose retention ends within the period.
     """
 
     def __init__(
@@ -129,17 +126,30 @@ class Report:
             self._matches[name] = counter
             self._widths[own_kind] = width
 
-        self.incomplete = 0
         self._windows: range | None = None
         if period and (width := self._only_width()):
             self._windows = period.windows(width, max(keeps), now)
-            age = width.index_at(now) - self._windows.start
-            self.incomplete = sum(keep < age for keep in keeps)
 
     @property
     def has_windows(self) -> bool:
         """Whether the results depend on the time."""
         return any(self._widths.values())
+
+    def count_incomplete(self) -> int:
+        """Return the number of matches that may have lost counts in the period to expiry.
+
+        Without a period, each series is judged from the oldest window that rows() could show.
+        """
+        incomplete = 0
+        for _, counter in self._pace(self._matches.items()):
+            if isinstance(counter, Series):
+                if self._windows is None:
+                    oldest_retained = counter.width.index_at(self._now) - counter.keep
+                    first = max(counter.indexes[0], oldest_retained)
+                else:
+                    first = self._windows.start
+                incomplete += not counter.retains_since(first, self._now)
+        return incomplete
 
     def totals(self, start: str = "") -> Iterator[tuple[str, int]]:
         """Yield the name and total of each counter from `start` on that has data in the period."""
@@ -218,6 +228,8 @@ def describe_series(series: Series, period: Period | None, now: float) -> dict[s
     }
     if period and not period.at:
         fields |= describe_windows(window_counts(series, windows, now), width, windows, now)
+    if not series.retains_since(windows.start, now):
+        fields["incomplete"] = 1
     return fields
 
 

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from . import cluster
 from .buffer import Buffer
 from .names import split_batch
-from .reports import ReadOptions, Reports
+from .reports import ReadOptions, Reports, warn_if_incomplete
 from .results import (
     Cluster,
     Count,
@@ -373,7 +373,9 @@ class Counters(Reports):
         return response
 
     def _read_counter(self, name: str, **options: "Unpack[ReadOptions]") -> Response:
-        return self._read(self._counter_request("GET", "count", name, {}), **options)
+        response = self._read(self._counter_request("GET", "count", name, {}), **options)
+        warn_if_incomplete(response)
+        return response
 
     def _read(
         self,

@@ -84,7 +84,7 @@ class Reports(abc.ABC):
         """
         query = {"prefix": prefix, "window": window, "limit": limit, "order": "value"}
         response = self._read(_report("/counts", query), **options)
-        _warn_if_incomplete(response)
+        warn_if_incomplete(response)
         return list(response.json["counts"].items())
 
     def counts(
@@ -100,7 +100,7 @@ class Reports(abc.ABC):
         while True:
             response = self._read(_report("/counts", query), **options)
             if "start" not in query:
-                _warn_if_incomplete(response)
+                warn_if_incomplete(response)
             yield from response.json["counts"].items()
             if response.json["next"] is None:
                 return
@@ -111,7 +111,7 @@ class Reports(abc.ABC):
     ) -> Sum:
         """Add up the counters that `counts` lists, in total and window by window."""
         response = self._read(_report("/sum", {"prefix": prefix, "window": window}), **options)
-        _warn_if_incomplete(response)
+        warn_if_incomplete(response)
         fields = response.json
         return Sum(
             total=fields["total"],
@@ -133,7 +133,7 @@ class Reports(abc.ABC):
         """
         query = {"prefix": prefix, "window": window, "format": "csv"}
         response = self._read(_report("/counts", query), **options)
-        _warn_if_incomplete(response)
+        warn_if_incomplete(response)
         rows = csv.reader(io.TextIOWrapper(io.BytesIO(response.body), "utf-8", newline=""))
         next(rows)  # the header
         return (
@@ -165,6 +165,7 @@ def _parse_windows(windows: list[tuple[str, int]]) -> list[tuple[datetime, int]]
     return [(parse_timestamp(start), count) for start, count in windows]
 
 
-def _warn_if_incomplete(response: Response) -> None:
+def warn_if_incomplete(response: Response) -> None:
+    """Log a warning if a read may lack counts that have expired."""
     if incomplete := response.json.get("incomplete"):
         log.warning("some counters do not retain the whole period: counters=%d", incomplete)

@@ -15,7 +15,7 @@ class Series:
 
     Attributes:
         keep: The longest retention of any row.
-        shortest_keep: No row's retention is shorter.
+        shortest_keep: The shortest retention of any row.
         generation: See CounterTable.copy().
         newest: The last row's window, while CounterTable may take its shortcut to that row.
     """
@@ -49,6 +49,26 @@ class Series:
             return list(compress(indexes, is_retained)), list(compress(counts, is_retained))
         return indexes, counts
 
+    def retains_since(self, first: int, now: float) -> bool:
+        """Return whether nothing can have expired from the window at index `first` onwards.
+
+        Suppose that KEEP was raised from 60 to 400 yesterday. The last 90 windows are then
+        incomplete, because all that came before the raise were kept for only 60.
+        """
+        age = self.width.index_at(now) - first
+        if age <= self.shortest_keep or age > self.keep:
+            return age <= self.keep
+        names = self.names[bisect_left(self.indexes, first) :]
+        return all(age <= parse_window(name).keep for name in names)
+
+    def removal_time(self, counter: str) -> int:
+        """Return the Unix time at which to remove a row: when the longest retention would end.
+
+        A row with a shorter retention stops counting earlier. It stays for retains_since(),
+        which could not tell otherwise that something is missing.
+        """
+        return self.width.start_of(parse_window(counter).index + 1 + self.keep)
+
     def find(self, counter: str) -> int | None:
         """Return the row of a stored window, if it has one."""
         index = parse_window(counter).index
@@ -71,11 +91,13 @@ class Series:
         return row
 
     def remove(self, row: int) -> None:
-        """Remove a row, and with it perhaps the longest retention."""
+        """Remove a row, and with it perhaps the longest or the shortest retention."""
+        keep = parse_window(self.names[row]).keep
         del self.indexes[row], self.names[row], self.counts[row]
-        # This nearly always stops at the newest row, whereas max() has to parse every name.
-        if not any(parse_window(name).keep == self.keep for name in reversed(self.names)):
-            self.keep = max((parse_window(name).keep for name in self.names), default=0)
+        # This nearly always stops at the first row, whereas min() and max() parse every name.
+        if self.names and not any(parse_window(name).keep == keep for name in self.names):
+            keeps = [parse_window(name).keep for name in self.names]
+            self.shortest_keep, self.keep = min(keeps), max(keeps)
 
     def copy(self, generation: int = 0) -> "Series":
         """Return a series that is not affected by changes to this one."""
