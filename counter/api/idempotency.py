@@ -7,7 +7,7 @@ key says when it was created, so that a late retry is rejected instead of counte
 import re
 from collections.abc import Mapping
 
-from counter.api.tokens import Grant
+from counter.api.tokens import Grant, hash_text
 from counter.crdt.changes import MAX_KEY_LENGTH
 from counter.crdt.idempotency import MIN_TTL_S
 from counter.crdt.identifiers import REPLICA, Key
@@ -27,8 +27,8 @@ SESSION_KEY = re.compile(
 )
 
 
-def parse_key(headers: Mapping[str, str], grant: Grant, now: float, default_ttl_s: float) -> Key:
-    """Return the idempotency key of a request that has one, scoped to the client's token.
+def parse_key(headers: Mapping[str, str], now: float, default_ttl_s: float) -> Key:
+    """Return the idempotency key of a request that has one.
 
     Raises:
         HttpError: The key or its TTL is malformed, or the key says that it is older than its TTL.
@@ -39,13 +39,47 @@ def parse_key(headers: Mapping[str, str], grant: Grant, now: float, default_ttl_
     if not KEY.fullmatch(key):
         raise HttpError(400, "Idempotency-Key must be 1 to 255 visible ASCII characters")
     if SESSION_PREFIX.match(key):
-        return _parse_session_key(key, grant, now, default_ttl_s)
+        return _parse_session_key(key, now, default_ttl_s)
     ttl_s = default_ttl_s
     if "idempotency-ttl" in headers:
         ttl_s = _parse_ttl(headers["idempotency-ttl"])
     if timed := TIMED_KEY.fullmatch(key):
         _check_age(now - int(timed[1]), ttl_s)
-    return Key(grant.scope_key(key), ttl_s)
+    return Key(key, ttl_s)
+
+
+def scope_key(key: Key, grant: Grant, name: str, has_3_0_peers: bool) -> Key:
+    """Make a key private to a tenant, so that nobody else can replay or block its request.
+
+    A key for "usage/acme/tokens" belongs to "usage/acme/", whichever token sends it, so it
+    survives a new token and an edited prefix. The scope is the name up to its last slash, or the
+    token's prefix if that is longer. A session writes to many counters under one record, so its
+    scope is always the prefix.
+
+    Version 3.0 scoped keys to the token. That form is still recognized, and is stored for as
+    long as a retry could reach a 3.0 node.
+
+    Args:
+        key: The key as the client sent it.
+        grant: The caller's permissions.
+        name: The request's counter, or the first of a batch in name order.
+        has_3_0_peers: Whether any member of the cluster runs version 3.0.
+    """
+    scope = grant.write_prefix(name)
+    if not key.number:
+        scope = max(scope, name[: name.rfind("/") + 1], key=len)
+    by_prefix = _hash_key(key, f"prefix {scope}\n")  # no name or key contains a line break
+    by_token = _hash_key(key, f"{grant.token_hash} ")
+    if has_3_0_peers:
+        return key._replace(text=by_token, alias=by_prefix)
+    return key._replace(text=by_prefix, alias=by_token)
+
+
+def _hash_key(key: Key, salt: str) -> str:
+    if not key.number:
+        return hash_text(salt + key.text)
+    session_id, _, home = key.text.partition("/")
+    return f"{hash_text(salt + session_id)[:32]}/{home}"
 
 
 def _parse_ttl(text: str) -> int:
@@ -55,7 +89,7 @@ def _parse_ttl(text: str) -> int:
     return int(text)
 
 
-def _parse_session_key(key: str, grant: Grant, now: float, ttl_s: float) -> Key:
+def _parse_session_key(key: str, now: float, ttl_s: float) -> Key:
     match = SESSION_KEY.fullmatch(key)
     if match is None:
         detail = (
@@ -66,7 +100,7 @@ def _parse_session_key(key: str, grant: Grant, now: float, ttl_s: float) -> Key:
     session_id, home, number, created_at = match.groups()
     if created_at:
         _check_age(now - int(created_at), ttl_s)
-    return Key(f"{grant.scope_key(session_id)[:32]}/{home}", ttl_s, int(number))
+    return Key(f"{session_id}/{home}", ttl_s, int(number))
 
 
 def _check_age(age_s: float, ttl_s: float) -> None:

@@ -113,14 +113,9 @@ class Grant:
                     return base + at_sign + line_window
         return None
 
-    def scope_key(self, key: str) -> str:
-        """Make an idempotency key private to this token.
-
-        Otherwise one client could replay another's request and see its result.
-        """
-        if self is FULL_ACCESS:
-            return key
-        return hash_text(f"{self.token_hash} {key}")
+    def write_prefix(self, name: str) -> str:
+        """Return the prefix that allows the caller to write a counter. There must be one."""
+        return next(prefix for prefix in self.write if name.startswith(prefix))
 
 
 FULL_ACCESS = Grant("unchecked", read=("",), write=("",))  # for nodes without a token file

@@ -97,16 +97,6 @@ def test_metrics_require_a_token_only_for_counter_values(node):
     assert "visits" in node.get("/metrics", headers=bearer_headers("reader")).text
 
 
-@pytest.mark.parametrize("key", ["order-4711", f"session:{'a' * 32}/11111111-0000-8000/1"])
-def test_two_clients_can_use_the_same_idempotency_key(node, key):
-    """Keys are scoped to a token, so one client cannot replay or block another's request."""
-    for token in ("writer", "shop", "shop"):
-        headers = {"Idempotency-Key": key, **bearer_headers(token)}
-        response = node.post("/increment/shop.orders", headers=headers)
-    assert response.headers["Idempotent-Replayed"] == "true"
-    assert response.json()["count"] == 2
-
-
 @pytest.mark.parametrize("line, status", [("write writer", 401), ("read reader shop.", 403)])
 def test_stream_ends_when_its_permission_is_revoked(node, token_file, line, status):
     with node.get("/watch", headers=bearer_headers("reader"), stream=True) as stream:
