@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from .client import Counters
-from .names import DEFAULT_KEEP, WindowSpec, series_name, window_spec
+from .names import DEFAULT_KEEP, WindowSpec, escape_formulas, series_name, window_spec
 from .results import Count, CounterError
 from .times import format_timestamp, is_future, parse_span
 from .transport.node import Outcome, Request, Response
@@ -343,7 +343,7 @@ def _format_csv(counters: list[_Counter], query: Query, now: float) -> bytes:
     writer.writerow(["name", "start", "count"])
     for counter in counters:
         for start in counter.written(starts or counter.values):
-            writer.writerow([counter.name, _format(start), counter.values[start]])
+            writer.writerow([escape_formulas(counter.name), _format(start), counter.values[start]])
     return text.getvalue().encode()
 
 

@@ -25,6 +25,11 @@ WINDOW_SUFFIX = re.compile(r"([1-9][0-9]{0,7})(mo|[smhdw])(?::([1-9][0-9]{0,3}))
 NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 DOT_SEGMENTS = {".": "%2E", "..": "%2E%2E"}
 
+CELL_START = r"(?<![^,;])"  # some spreadsheets split cells at semicolons, even within quotes
+FORMULA = r"""(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])"""  # including the full-width signs
+BEFORE_FORMULA = re.compile(f"{CELL_START}{FORMULA}")
+FORMULA_ESCAPE = re.compile(f"{CELL_START}'{FORMULA}")
+
 
 def escape_name(text: str) -> str:
     """Turn any non-empty string, such as a URL path or an email address, into a valid name.
@@ -42,6 +47,16 @@ def escape_name(text: str) -> str:
         return name
     suffix = f"%~{hashlib.sha256(encoded).hexdigest()[:32]}"
     return encoded[: MAX_NAME_BYTES - len(suffix)].decode(errors="ignore") + suffix
+
+
+def escape_formulas(name: str) -> str:
+    """Add apostrophes so that no spreadsheet runs part of a name: "a;=6*7" becomes "a;'=6*7"."""
+    return BEFORE_FORMULA.sub("'", name)
+
+
+def unescape_formulas(cell: str) -> str:
+    """Return the name in a cell of CSV, without the apostrophes that `escape_formulas` adds."""
+    return FORMULA_ESCAPE.sub("", cell)
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,14 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
-from .names import DEFAULT_KEEP, MAX_NAME_BYTES, WindowSpec, series_name, window_spec
+from .names import (
+    DEFAULT_KEEP,
+    MAX_NAME_BYTES,
+    WindowSpec,
+    series_name,
+    unescape_formulas,
+    window_spec,
+)
 from .results import Sum
 from .times import Time, parse_timestamp
 from .transport.node import Request, Response, log
@@ -137,7 +144,7 @@ class Reports(abc.ABC):
         rows = csv.reader(io.TextIOWrapper(io.BytesIO(response.body), "utf-8", newline=""))
         next(rows)  # the header
         return (
-            (name, parse_timestamp(start) if start else None, int(count))
+            (unescape_formulas(name), parse_timestamp(start) if start else None, int(count))
             for name, start, count in rows
         )
 

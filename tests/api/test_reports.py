@@ -122,6 +122,21 @@ def test_csv_quotes_names_and_is_chunked(node):
     assert response.headers["Transfer-Encoding"] == "chunked"
 
 
+@pytest.mark.parametrize(
+    ("name", "cell"),
+    [
+        ("=6*7", "'=6*7"),
+        ("page;=6*7; -1", "page;'=6*7;' -1"),
+        ('page,"+1', '"page,\'""+1"'),
+        ("'=6*7", "''=6*7"),
+        ("it's-a=b;c", "it's-a=b;c"),
+    ],
+)
+def test_csv_contains_no_formula(node, name, cell):
+    node.post("/increments", json={name: -4})
+    assert f"\n{cell},,-4\n" in node.get("/counts?format=csv").text
+
+
 def test_csv_has_a_length_for_clients_without_chunked_encoding(node):
     with connect(node) as connection, connection.makefile("rb") as response:
         connection.sendall(b"GET /counts?format=csv HTTP/1.0\r\n\r\n")

@@ -14,7 +14,15 @@ from typing import Any, BinaryIO
 import click
 
 from ..client import Counters
-from ..names import DEFAULT_KEEP, WindowSpec, escape_name, series_name, window_spec
+from ..names import (
+    DEFAULT_KEEP,
+    WindowSpec,
+    escape_formulas,
+    escape_name,
+    series_name,
+    unescape_formulas,
+    window_spec,
+)
 from ..results import Refused
 from ..times import DAY_S, format_timestamp, is_future, parse_span
 from .ledger import Counts, Ledger, Slot
@@ -37,7 +45,7 @@ def export_counts(invocation: Invocation, /, prefix: str, **options: Any) -> Non
     writer = csv.writer(sys.stdout, lineterminator="\n")
     writer.writerow(HEADER)
     for name, start, count in rows:
-        writer.writerow([name, format_timestamp(start) if start else "", count])
+        writer.writerow([escape_formulas(name), format_timestamp(start) if start else "", count])
     sys.stdout.flush()
 
 
@@ -128,7 +136,7 @@ def parse_row(row: list[str], now: float) -> tuple[Slot, int]:
         row = [row[0], "", row[1]]
     if len(row) != len(HEADER) or not row[0]:
         raise ValueError("expected NAME,START,COUNT or NAME,COUNT")
-    name, start, count = row[0], row[1].strip(), row[2].strip()
+    name, start, count = unescape_formulas(row[0]), row[1].strip(), row[2].strip()
     if not count.removeprefix("-").isdecimal() or abs(int(count)) > MAX_AMOUNT:
         raise ValueError("COUNT must be an integer between -(2**53-1) and 2**53-1")
     spec = window_spec(name)
