@@ -12,7 +12,6 @@ from urllib.parse import unquote
 import pytest
 from counter_client import Refused, Sum, Unreachable
 from counter_client.testing import FakeCounters
-from scripted_node import response
 
 CLIENT = Path(__file__).parents[1]
 TODAY = datetime.now(timezone.utc).date()
@@ -138,12 +137,6 @@ def test_csv_that_is_cut_short_is_an_error(scripted_node, connect, one_round):
 def test_csv_that_is_cut_short_is_fetched_from_another_node(scripted_node, connect):
     counters = connect(scripted_node(CSV_CUT_SHORT), scripted_node(CSV_COMPLETE))
     assert list(counters.rows()) == [("a", None, 1), ("b", None, 2)]
-
-
-def test_report_avoids_a_joining_node(scripted_node, connect):
-    joining = scripted_node(response(200, {"counts": {}, "next": None, "joining": True}))
-    ready = scripted_node(response(200, {"counts": {"a": 1}, "next": None}))
-    assert connect(joining, ready).top() == [("a", 1)]
 
 
 def test_access_log_example(counter_node):

@@ -25,6 +25,8 @@ log = logging.getLogger("counter_client")
 COOLDOWN_S = 5.0  # after a failure, a node is tried last for this long
 SERVER_WAIT_MARGIN = 1.5  # a node that is asked to wait N seconds may take 1.5 N to respond
 MAX_IDLE_CONNECTIONS = 128
+EVENT_PREFIX = b"data: "
+STILL_JOINING = "still joining, so counts may be missing"
 
 
 @dataclass(frozen=True)
@@ -37,8 +39,7 @@ class Request:
         key_ttl: The key's lifetime in seconds, or None for the node's default.
         affinity: Requests with the same non-empty affinity prefer the same node.
         best_effort: Accept a response with too few acks once every node has been tried.
-        is_report: The request covers many counters. It may take longer than others, and a node
-            that is still joining does not serve it.
+        is_report: The request covers many counters. It may take longer than others.
     """
 
     method: str
@@ -108,7 +109,7 @@ class Response:
     json: Mapping[str, Any] = field(default_factory=dict)
     retry_after: float = 0.0
     replayed: bool = False
-    stream: urllib3.BaseHTTPResponse | None = None  # the unread body of an event stream
+    stream: urllib3.BaseHTTPResponse | None = None  # an event stream, after the event in `json`
 
     @property
     def problem(self) -> str:
@@ -190,7 +191,7 @@ class Node:
                 redirect=False,
                 preload_content=False,
             )
-            return self._parse(request, raw)
+            return self._parse(raw)
         except ClosedPoolError:  # another thread has just called close()
             return self.probe(request, timeout)
         except ConnectError as error:
@@ -212,10 +213,10 @@ class Node:
             return TlsPool(port=self._location.port or 443, ssl_context=context, **settings)
         return Pool(port=self._location.port or 80, **settings)
 
-    def _parse(self, request: Request, raw: urllib3.BaseHTTPResponse) -> Response:
+    def _parse(self, raw: urllib3.BaseHTTPResponse) -> Response:
         content_type = raw.headers.get("Content-Type", "")
         if content_type.startswith(EVENT_STREAM):
-            return Response(self, Outcome.OK, stream=raw)
+            return self._open_stream(raw)
         try:
             body = raw.read()
         except ProtocolError:  # the body ended before its length or its last chunk
@@ -225,8 +226,8 @@ class Node:
             raise ValueError(f"expected a JSON object, got {body[:40]!r}")
         if "Counter-Incomplete" in raw.headers:  # CSV has no place for this field
             fields["incomplete"] = int(raw.headers["Counter-Incomplete"])
-        if request.is_report and fields.get("joining"):
-            return Response(self, Outcome.UNAVAILABLE, "still joining, so counts may be missing")
+        if fields.get("joining"):
+            return Response(self, Outcome.UNAVAILABLE, STILL_JOINING)
         retry_after = raw.headers.get("Retry-After", "")  # a proxy may send a date instead
         return Response(
             node=self,
@@ -238,6 +239,17 @@ class Node:
             retry_after=float(retry_after) if retry_after.isdecimal() else 0.0,
             replayed="Idempotent-Replayed" in raw.headers,
         )
+
+    def _open_stream(self, raw: urllib3.BaseHTTPResponse) -> Response:
+        """Read a stream's first event, which says whether the node has caught up."""
+        line = raw.readline()
+        if not line:
+            return Response(self, Outcome.UNAVAILABLE, "the stream ended without a value")
+        fields = json.loads(line.removeprefix(EVENT_PREFIX))
+        if fields.get("joining"):
+            raw.close()
+            return Response(self, Outcome.UNAVAILABLE, STILL_JOINING)
+        return Response(self, Outcome.OK, json=fields, stream=raw)
 
     def _update_health(self, response: Response) -> None:
         if response.outcome in (Outcome.UNAVAILABLE, Outcome.NOT_SENT, Outcome.UNKNOWN):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import urllib3
 
-from .node import Response, log
+from .node import EVENT_PREFIX, Response, log
 
 STREAM_READ_BYTES = 8192
 
@@ -27,11 +27,12 @@ class EventStreams:
         self._open.add(stream)
         unparsed = b""
         try:
+            yield response.json["count"]
             while not self.closed.is_set() and (data := stream.read1(STREAM_READ_BYTES)):
-                *events, unparsed = (unparsed + data).split(b"\n\n")
-                for event in events:
-                    if event.startswith(b"data: "):
-                        yield json.loads(event.removeprefix(b"data: "))["count"]
+                *lines, unparsed = (unparsed + data).split(b"\n")
+                for line in lines:
+                    if line.startswith(EVENT_PREFIX):
+                        yield json.loads(line.removeprefix(EVENT_PREFIX))["count"]
         except urllib3.exceptions.HTTPError as error:
             log.info("stream failed: node=%s reason=%s", response.node.url, error)
         finally:
