@@ -13,7 +13,7 @@ from counter.cluster.clocks import CheckedClock
 from counter.cluster.sync import SyncTable
 from counter.crdt.identifiers import new_replica
 from counter.http.server import Server
-from counter.node.expiry import Expiry
+from counter.node.expiry import ExpirySweeper
 from counter.node.handoff import Handoff
 from counter.node.joining import JoinProgress
 from counter.node.leaving import Drain
@@ -72,7 +72,7 @@ class Cluster:
         progress = JoinProgress(config, store, peers, seeds, sync, self.rejections)
         self.startup = Startup(progress, self.clock, peers, sync, gossip, self.handoff, waiters)
         self.waits = PeerWaits(store, peers, seeds, sync, gossip, self.replicator, waiters)
-        self._expiry = Expiry(store, peers, sync, self.clock)
+        self._expiry = ExpirySweeper(store, peers, sync, self.clock)
         self._drain = Drain(config, peers, sync, gossip, self.handoff)
 
     def _attach(self, peer_id: str) -> Piggyback:

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 
 from counter.api.tokens import Grant, hash_text
 from counter.crdt.changes import MAX_KEY_LENGTH
-from counter.crdt.idempotency import MIN_TTL_S
 from counter.crdt.identifiers import REPLICA, Key
+from counter.crdt.keys import MIN_TTL_S
 from counter.crdt.windows import DAY_S
 from counter.http.protocol import HttpError
 

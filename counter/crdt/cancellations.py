@@ -1,119 +1,101 @@
-"""The log of cancellations, from which peers and the data file read only what is new."""
+"""Cancellations: undoing a request that two nodes have both counted.
 
-import hashlib
-import marshal
-import math
-from array import array
-from bisect import bisect_left, bisect_right
-from typing import NamedTuple
+A client's request to add 5 was counted as increment (A, 7), and its retry as (B, 3):
 
-from .changes import Cancellation
-from .containers import ExpiryQueue, HashIndex, Interval
-from .identifiers import IncrementId
-from .windows import expiry_time
+    1. keys.py or sessions.py notices this, and says "cancel (B, 3), keep (A, 7)".
+    2. add() writes that to the log, from which it is sent to peers and saved.
+    3. Node C receives the cancellation, and has (B, 3) but not (A, 7). It waits, because
+       subtracting now would leave it with no copy of the request at all.
+    4. (A, 7) arrives, and apply_waiting_for(A) subtracts 5. The request has counted once.
 
+B's running total still includes the 5, since only B's writer may change it. Every node subtracts
+the duplicate from its own value, and notes that it has done so.
+"""
 
-class LogSummary(NamedTuple):
-    """Identifies the contents of a cancellation log.
+from collections import defaultdict
 
-    Attributes:
-        end: The position of the latest addition. Positions start at 1 and are never reused.
-        checksum: The XOR of the cancellations' 64-bit hashes, which ignores their order.
-    """
-
-    end: int
-    checksum: int
-
-    @property
-    def digest(self) -> str:
-        """The checksum as it appears in peer messages."""
-        return f"{self.checksum:016x}"
+from .cancellation_log import CancellationLog
+from .changes import Cancellation, Kind, Removal, VersionVector
+from .containers import Interval
+from .identifiers import IncrementId, Replica
+from .replica import Replicas
+from .resets import Resets
+from .table import CounterTable
+from .windows import is_windowed
 
 
-class CancellationLog:
-    """A set of cancellations in the order this process learned of them. Not thread-safe.
+class Cancellations:
+    """Subtracts cancelled increments from the values, each exactly once. Not thread-safe.
 
-    A cancellation lives as long as any counter in its batch, because an old data file can
-    bring the duplicate back at any time.
+    The arguments are the parts of the State that it belongs to.
 
     Attributes:
-        summary: Replaced on every change, so any thread may read it without a lock.
+        log: Every cancellation that this node knows of, whether or not it is in effect yet.
     """
 
-    def __init__(self) -> None:
-        self.summary = LogSummary(end=0, checksum=0)
-        self._packed: list[bytes] = []  # serializing saves three quarters of the memory
-        self._positions = array("q")  # the log position of each item in _packed
-        self._by_cancelled_id = HashIndex()
-        self._expiring_positions: ExpiryQueue[int] = ExpiryQueue()
-
-    def __len__(self) -> int:
-        return len(self._packed)
+    def __init__(
+        self, replicas: Replicas, vector: VersionVector, counters: CounterTable, resets: Resets
+    ) -> None:
+        self._replicas = replicas
+        self._vector = vector
+        self._counters = counters
+        self._resets = resets
+        self.log = CancellationLog()
+        # The cancellations that are not in effect yet, by the replica that they are waiting for.
+        self._waiting: defaultdict[Replica, list[Cancellation]] = defaultdict(list)
 
     def add(self, cancellation: Cancellation) -> bool:
-        """Append a cancellation unless it is already present. Return whether it was new."""
-        if cancellation.kept in self._kept_instead_of(cancellation.cancelled):
-            return False
-        packed = marshal.dumps(tuple(cancellation))
-        end, checksum = self.summary
-        position = end + 1
-        self.summary = LogSummary(position, checksum ^ _hash_cancellation(cancellation))
-        self._packed.append(packed)
-        self._positions.append(position)
-        self._by_cancelled_id.add(cancellation.cancelled, packed)
-        expires_at = max(expiry_time(counter) for counter, _ in cancellation.batch)
-        if expires_at < math.inf:
-            self._expiring_positions.add(expires_at, position)
-        return True
+        """Log a cancellation and apply it as soon as possible. Return whether it was new."""
+        is_new = self.log.add(cancellation)
+        if is_new:
+            self._apply(cancellation)
+        return is_new
 
-    def is_redundant(self, cancellation: Cancellation) -> bool:
-        """Return whether the log already cancels the same id, no later than this one would.
+    def add_unless_redundant(self, cancellation: Cancellation) -> None:
+        """Add a cancellation that this node has worked out, unless the log has one as good.
 
-        A cancellation takes effect once its `kept` id has been applied, so one that names an
-        earlier id of the same replica always takes effect first.
+        Say the log has "cancel (B, 3), keep (A, 7)", from a session whose home is A. A node that
+        joins later sees only the session's latest record, and arrives at "cancel (B, 3), keep
+        (A, 90)". That would never take effect first, and the log would grow with every join.
         """
         replica, sequence = cancellation.kept
-        kept = self._kept_instead_of(cancellation.cancelled)
-        return any(
-            kept_replica == replica and kept_sequence <= sequence
-            for kept_replica, kept_sequence in kept
-        )
+        for kept_replica, kept_sequence in self.log.kept_instead_of(cancellation.cancelled):
+            if kept_replica == replica and kept_sequence <= sequence:
+                return
+        self.add(cancellation)
 
-    def after(self, position: int, limit: float = math.inf) -> tuple[list[Cancellation], int]:
-        """Return the cancellations after `position`, and the position to continue from.
+    def apply_waiting_for(self, replica: Replica) -> None:
+        """Look again at the cancellations that lacked an increment of this replica."""
+        for cancellation in self._waiting.pop(replica, ()):
+            self._apply(cancellation)
 
-        The page ends once its batches add up to `limit` counters.
-        """
-        page: list[Cancellation] = []
-        for index in range(bisect_right(self._positions, position), len(self._packed)):
-            if limit <= 0:
-                return page, self._positions[index] - 1
-            page.append(_unpack(self._packed[index]))
-            limit -= len(page[-1].batch)
-        return page, self.summary.end
+    def _apply(self, cancellation: Cancellation) -> None:
+        """Subtract the duplicate batch, or wait until both copies have been applied."""
+        for replica, sequence in (cancellation.cancelled, cancellation.kept):
+            if self._vector.get(replica, 0) < sequence:
+                self._waiting[replica].append(cancellation)
+                return
+        amounts: defaultdict[str, int] = defaultdict(int)
+        for name, amount in cancellation.batch:  # "v@60m" and "v@1h" have the same stored name
+            amounts[name] += amount
+        for name, amount in amounts.items():
+            self._subtract(cancellation.cancelled, name, amount)
 
-    def expire(self, deadlines: Interval, limit: int) -> list[Cancellation]:
-        """Remove and return up to `limit` cancellations whose windows have all expired."""
-        expired = []
-        for position in self._expiring_positions.pop_due(deadlines, limit):
-            index = bisect_left(self._positions, position)
-            del self._positions[index]
-            packed = self._packed.pop(index)
-            cancellation = _unpack(packed)
-            self._by_cancelled_id.remove(cancellation.cancelled, packed)
-            end, checksum = self.summary
-            self.summary = LogSummary(end, checksum ^ _hash_cancellation(cancellation))
-            expired.append(cancellation)
-        return expired
+    def _subtract(self, duplicate_id: IncrementId, name: str, amount: int) -> None:
+        """Subtract one counter's part of a duplicate, unless the value no longer includes it."""
+        replica, sequence = duplicate_id
+        state = self._replicas[replica]
+        has_expired = is_windowed(name) and name not in state.entries
+        if amount == 0 or has_expired or sequence <= state.erased_through(name):
+            return
+        cancelled = state.cancelled.setdefault(name, {})
+        # With three copies of a request, two cancellations can name the same duplicate.
+        if sequence not in cancelled:
+            cancelled[sequence] = amount
+            self._counters.adjust(name, -amount)
+            self._resets.pick_winner(name)  # the duplicate may have been a reset
 
-    def _kept_instead_of(self, increment_id: IncrementId) -> list[IncrementId]:
-        candidates = map(_unpack, self._by_cancelled_id.candidates(increment_id))
-        return [candidate.kept for candidate in candidates if candidate.cancelled == increment_id]
-
-
-def _unpack(packed: bytes) -> Cancellation:
-    return Cancellation._make(marshal.loads(packed))
-
-
-def _hash_cancellation(cancellation: Cancellation) -> int:
-    return int.from_bytes(hashlib.sha256(cancellation.storage_key.encode()).digest()[:8], "big")
+    def expire(self, deadlines: Interval, limit: int) -> list[Removal]:
+        """Remove up to `limit` cancellations whose windows have all expired."""
+        expired = self.log.expire(deadlines, limit)
+        return [Removal(None, Kind.CANCELLATION, each.storage_key) for each in expired]

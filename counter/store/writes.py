@@ -20,7 +20,7 @@ class Bounds:
 
 @dataclass(frozen=True, slots=True)
 class WriteOptions:
-    """What few writes need. Each option applies to every counter in the write.
+    """The optional parts of a write. Each option applies to every counter in the write.
 
     Attributes:
         at: The Unix time that selects the window, if it is not the current one.
@@ -32,6 +32,10 @@ class WriteOptions:
     at: float | None = None
     bounds: Bounds | None = None
     is_untrusted: bool = False
+
+    def event_time(self, now: float) -> float:
+        """Return the Unix time that selects the window."""
+        return now if self.at is None else self.at
 
     def check(self, batch: Batch, table: CounterTable, now: float) -> None:
         """Raise NotCounted if a batch is for an expired window or would be out of bounds."""

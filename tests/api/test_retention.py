@@ -26,7 +26,7 @@ def store():
 def read(store, day, period):
     """Return a period's total and whether it is incomplete, which all reads must agree on."""
     now = on_day(day)
-    store.expire(Interval(until=now), store.vector())
+    store.expiry.run(Interval(until=now), store.vector())
     report = Report(store.copy_counters(), None, period, now)
     single = describe_series(store.copy_series("views@1d"), period, now)
     assert single["total"] == report.sum()["total"]
@@ -44,7 +44,7 @@ def test_a_period_is_incomplete_if_windows_expired_before_the_raise():
     store = CounterStore()
     for day in range(100, 200):
         store.increment("views@1d:60", 1, on_day(day))
-        store.expire(Interval(until=on_day(day)), store.vector())
+        store.expiry.run(Interval(until=on_day(day)), store.vector())
     store.increment("views@1d:400", 1, on_day(199))
     assert read(store, 199, Period(last=90)) == (62, True)
 
@@ -68,7 +68,7 @@ def test_an_expired_window_is_removed_when_the_longer_keep_would_end(store):
 
 
 def test_setting_a_window_extends_it(store):
-    store.reset("views@1d", 700, on_day(150), options=WriteOptions(at=on_day(100)))
+    store.resets.reset("views@1d", 700, on_day(150), options=WriteOptions(at=on_day(100)))
     assert read(store, 170, Period(last=90)) == (703, False)
 
 

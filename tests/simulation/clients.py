@@ -14,7 +14,7 @@ from counter.crdt.changes import Batch, Change, Delta
 from counter.crdt.errors import NotCounted, Reason
 from counter.crdt.identifiers import MAX_SEQUENCE, IncrementId, Key, Replica
 from counter.crdt.windows import expiry_time, parse_series, resolve_name, without_keep
-from counter.store.store import MAX_CLOCK_SKEW_S
+from counter.store.expiry import MAX_CLOCK_SKEW_S
 from counter.store.writes import NO_OPTIONS, Bounds, WriteOptions
 from tests.helpers import stored
 from tests.simulation import internals
@@ -178,7 +178,9 @@ class Clients:
         """Return the running node that writes to a request's home replica, if there is one."""
         if request.home is None:
             return None
-        homes = (node for node in self._running_nodes() if node.store.replica == request.home)
+        homes = (
+            node for node in self._running_nodes() if node.store.ownership.replica == request.home
+        )
         return next(homes, None)
 
     def _update_sessions(self, request: Request, increment_id: IncrementId | None) -> None:
@@ -235,10 +237,10 @@ class Clients:
         batch = predict_batch(node, request, spelling)
         try:
             if request.is_deletion:
-                result = store.delete(spelling, now, request.key)
+                result = store.resets.delete(spelling, now, request.key)
             elif request.is_reset:
                 [(name, value)] = amounts.items()
-                result = store.reset(name, value, now, request.key)
+                result = store.resets.reset(name, value, now, request.key)
             else:
                 result = store.increment_many(amounts, now, request.key, request.options)
         except NotCounted as error:

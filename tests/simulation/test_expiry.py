@@ -22,7 +22,7 @@ def test_a_record_is_kept_until_the_node_has_what_its_peer_had_when_it_acked(net
     network.run(3 * TTL_S)
 
     # The peer's duplicate arrives without its cancellation, so the node must detect it itself.
-    for page in peer.store.snapshot({peer.store.replica: 0}):
+    for page in peer.store.snapshot({peer.store.ownership.replica: 0}):
         node.store.merge(page)
     assert node.store.value("a", node.now()) == 1
 
