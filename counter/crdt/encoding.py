@@ -5,8 +5,8 @@ The json module writes a change as an array of its fields, whose length tells th
     cancellation    [cancelled, kept, batch]
     delta           [replica, after, page_end, through, entries, records, resets]
 
-decode_change() validates every field. Validity must not depend on page boundaries, because a
-node may split a delta into different pages when it forwards or saves it.
+decode_change() validates every field. It must not require two items, such as a reset and its
+entry, to be on the same page. A node may split a delta differently when it forwards or saves it.
 """
 
 from collections.abc import Iterable

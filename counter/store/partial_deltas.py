@@ -68,9 +68,8 @@ class PartialDeltas:
         elif pages is None or pages.page_end != page.after:
             return None  # the page would leave a gap
         if page.through < pages.through:
-            # The page is from an older snapshot than those before it. A counter that changed
-            # between the two snapshots could be on an earlier page in one and a later page in
-            # the other, and be missed.
+            # The earlier pages came from a newer snapshot, in which "visits" had moved to the
+            # end. In this page's snapshot, it may be at the start. We would never receive it.
             return None
         pages.extend(page)
         if pages.page_end < pages.through:
