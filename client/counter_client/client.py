@@ -285,6 +285,11 @@ class Counters(Reports):
         self._router.clock.sync(self._ends_at())
         return self._router.clock.now()
 
+    def writable_prefixes(self) -> tuple[str, ...]:
+        """Return the prefixes of the counters that the token may change. "" covers them all."""
+        response = self._router.call(Request("GET", "/permissions"), self._ends_at())
+        return tuple(response.json["write"])
+
     def peers(self, *, deadline: float | None = None) -> Cluster:
         """Ask every node for its view of the cluster, and report where they disagree.
 

@@ -129,20 +129,23 @@ def _parse_suffix(suffix: str) -> WindowSpec | None:
 
 def split_batch(amounts: Mapping[str, int]) -> Iterator[dict[str, int]]:
     """Split a batch into parts that each fit in one request. A retry gives the same parts."""
-    return pack_batches({name: amount} for name, amount in sorted(amounts.items()))
+    return pack_batches(sorted(amounts.items()), reserved={})
 
 
-def pack_batches(groups: Iterable[Mapping[str, int]]) -> Iterator[dict[str, int]]:
-    """Pack groups of {name: amount} into as few requests as possible, splitting none."""
+def pack_batches(
+    amounts: Iterable[tuple[str, int]], reserved: Mapping[str, int]
+) -> Iterator[dict[str, int]]:
+    """Pack (name, amount) pairs into requests, in order, leaving room for `reserved` in each."""
+    max_names = MAX_BATCH_NAMES - len(reserved)
+    max_size = MAX_BODY_BYTES - (len(json.dumps(reserved)) if reserved else 0)
     batch: dict[str, int] = {}
     size = 0
-    for group in groups:
-        group_size = len(json.dumps(group))
-        is_full = len(batch) + len(group) > MAX_BATCH_NAMES or size + group_size > MAX_BODY_BYTES
-        if batch and is_full:
+    for name, amount in amounts:
+        entry_size = len(json.dumps({name: amount}))
+        if batch and (len(batch) == max_names or size + entry_size > max_size):
             yield batch
             batch, size = {}, 0
-        batch.update(group)
-        size += group_size
+        batch[name] = amount
+        size += entry_size
     if batch:
         yield batch

@@ -105,8 +105,8 @@ def test_delete_by_prefix_needs_confirmation(run, monkeypatch, answer, flags, le
 
 
 def test_delete_by_prefix_says_how_far_it_got(run, scripted_node):
-    listings = [response(200, {"counts": each, "next": None}) for each in ({"a": 1, "b": 1}, {})]
-    node = scripted_node(*listings, COUNTED, response(507))
+    listing = response(200, {"counts": {"a": 1, "b": 1}, "next": None})
+    node = scripted_node(listing, COUNTED, response(507))
     status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", node)
     assert status == 75
     assert "stopped after deleting 1 of 2 counters" in errors

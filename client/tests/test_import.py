@@ -1,13 +1,21 @@
 """`counter import` and `counter export`."""
 
 import re
+import shlex
+import subprocess
+import sys
+import time
 from datetime import datetime, timedelta, timezone
+from pathlib import Path
 
 import pytest
 import requests
 from counter_client import Counters, MayHaveCounted
 from counter_client.testing import run_node
 
+from tests.helpers import write_private
+
+API_REFERENCE = Path(__file__).parents[2] / "docs/api.md"
 TODAY = datetime.now(timezone.utc).date()
 YESTERDAY = TODAY - timedelta(1)
 
@@ -32,25 +40,91 @@ def test_export_and_import_copy_windows_to_another_cluster(run, load, counter_no
     exported = run("export", "copy/").stdout
     assert len(exported.splitlines()) == 6
     assert load(exported, options=["--servers", counter_node]).status == 0
-    assert run("export", "--servers", counter_node).stdout == exported
+    assert run("export", "copy/", "--servers", counter_node).stdout == exported
 
 
-def test_import_leaves_no_counter_of_its_own_in_listings(load, counter_node):
-    load("plain,1", f"daily@1d,{TODAY},2", options=["--servers", counter_node])
-    for path in ("/counts?limit=2", "/counts?order=value", "/counts?format=csv", "/metrics"):
-        assert "imported" not in requests.get(counter_node + path).text
-    assert requests.get(f"{counter_node}/sum?last=1").json()["total"] == 2
+def test_formulas_are_escaped_in_an_export_and_restored_by_an_import(run, load, counter_node):
+    names = ["=1", "=a;=6*7;@1d:400", "=b;'=6*7", '=c," +1', "=d;'"]
+    for name in names:
+        run("incr", name)
+    exported = run("export", "=").stdout
+    assert not re.search(r'(^|[,;])[ "]*[-+=@]', exported, re.MULTILINE)
+    load(exported, options=["--servers", counter_node])
+    assert run("ls", "=", "--servers", counter_node).stdout.splitlines() == [
+        f"{name}\t1" for name in names
+    ]
 
 
-def test_grown_file_adds_only_what_is_new(run, load):
-    old = ["grown/a,10", f"grown/b@1d,{YESTERDAY},20", f"grown/b@1d,{TODAY},1"]
-    run("incr", "grown/a", 100)
-    load(*old)
-    run("incr", "grown/b@1d", 1000)
-    output = load(*old, "grown/c,30", f"grown/b@24h:90,{TODAY},2").stdout
-    assert output.startswith("rows: 1 new, 1 changed, 2 unchanged\nadded 32 in total\n")
-    assert run("ls", "grown/").stdout == "grown/a\t110\ngrown/b@1d:90\t1003\ngrown/c\t30\n"
-    assert run("get", "grown/b@1d", "--at", YESTERDAY).stdout == "20\n"
+def test_repeated_import_says_what_it_skipped(run, load):
+    lines = ["again/a,10", f"again/b@1d,{TODAY},20", f"again/b@24h,{TODAY},1"]
+    assert load(*lines) == (0, "rows imported: 2 (total count: 31)\n", "")
+    for options in ([], ["--add"]):
+        status, output, _ = load(*lines, options=options)
+        assert status == 0
+        assert "rows skipped: 2 (already imported from this file)" in output
+    assert run("ls", "again/").stdout == "again/a\t10\nagain/b@1d:400\t21\n"
+
+
+@pytest.mark.parametrize(("option", "total"), [("--add", 2000), ("--set", 1900)])
+def test_import_asks_what_to_do_with_an_existing_count(run, load, option, total):
+    name = f"rotated{option}@1d"
+    load(f"{name},{TODAY - timedelta(2)},900", f"{name},{YESTERDAY},100")
+    next_file = [f"{name},{TODAY},200", f"{name},{YESTERDAY},800"]
+    status, _, errors = load(*next_file)
+    assert status == 1
+    assert "use --add to add to them, or --set to replace them" in errors
+    assert run("get", name, "--last", 3).stdout == "1000\n"
+    for _ in range(2):
+        assert load(*next_file, options=[option]).status == 0
+        assert run("get", name, "--last", 3).stdout == f"{total}\n"
+
+
+def test_corrected_file_is_added_to_a_counter_that_was_deleted(run, load, shared_node):
+    load("signups,15000")
+    requests.delete(f"{shared_node}/count/signups")
+    run("incr", "signups")
+    assert load("signups,1500").status == 1
+    load("signups,1500", options=["--add"])
+    assert run("get", "signups").stdout == "1501\n"
+
+
+def test_import_says_how_to_load_a_file_again(run, load):
+    load("reloaded,5")
+    run("delete", "reloaded")
+    command = load("reloaded,5").stdout.partition("first run: counter ")[2]
+    run(*command.split(), "--yes")
+    load("reloaded,5")
+    assert run("get", "reloaded").stdout == "5\n"
+
+
+def test_token_can_import_under_its_prefix_without_changing_sums(run, load, tmp_path, monkeypatch):
+    tokens = write_private(tmp_path / "tokens", "write shop shop/")
+    with run_node("--token-file", tokens) as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        monkeypatch.setenv("COUNTER_TOKEN", "shop")
+        assert "blog/a: your token may not write" in load("shop/a,1", "blog/a,1").stderr
+        for _ in range(2):
+            assert load("shop/a,5", f"shop/b@1d,{TODAY},7").status == 0
+        assert run("sum", "shop/", "--window", "none").stdout == "5\n"
+        assert run("sum", "shop/", "--last", 7).stdout == "7\n"
+
+
+def test_documented_command_extends_earlier_windows(run, counter_node, monkeypatch):
+    monkeypatch.setenv("COUNTER_SERVERS", counter_node)
+    run("incr", "views/home@1d:60", 700, "--at", TODAY - timedelta(50))
+    run("incr", "views/home@1d:400", 3)
+    run("incr", "views/idle@1d:7", 20, "--at", YESTERDAY)
+    report = f"{counter_node}/sum?prefix=views/&last=90"
+    assert requests.get(report).json()["incomplete"] == 2
+    [command] = re.findall(r"^counter export .*", API_REFERENCE.read_text(), re.MULTILINE)
+    command = command.replace("counter ", f"{shlex.quote(sys.executable)} -m counter_client ")
+    subprocess.run(command, shell=True, check=True)
+    assert requests.get(report).json().items() >= {"total": 723, "incomplete": 0}.items()
+
+
+def test_long_import_shows_progress(load, monkeypatch):
+    monkeypatch.setattr("counter_client.cli.transfer.PROGRESS_INTERVAL_S", 0)
+    assert "imported 998 of 1,200 rows" in load(*(f"long/{n},1" for n in range(1200))).stderr
 
 
 def test_import_does_not_fill_the_key_table(load):
@@ -60,21 +134,9 @@ def test_import_does_not_fill_the_key_table(load):
 
 
 def test_count_may_return_to_an_earlier_value(run, load):
-    for count in (5, 7, 5, 7):
-        load(f"revised,{count}")
+    for count in (5, 7, 5, 0):
+        load(f"revised,{count}", options=["--set"])
         assert run("get", "revised").stdout == f"{count}\n"
-
-
-def test_import_explains_how_to_keep_a_count_that_it_has_lowered(run, load):
-    load("rotated,100")
-    assert "import the earlier file again, with another --source" in load("rotated,30").stderr
-    load("rotated,100", options=["--source", "earlier"])
-    assert run("get", "rotated").stdout == "130\n"
-
-
-def test_import_explains_that_a_longer_keep_does_not_extend_earlier_rows(load):
-    load(f"raised@1d,{TODAY},1")
-    assert "`counter delete raised@1d:400`" in load(f"raised@1d:400,{TODAY},1").stderr
 
 
 def test_header_may_be_capitalized(load):
@@ -86,11 +148,9 @@ def test_a_file_of_invalid_lines_does_not_flood_the_terminal(load):
     assert (len(errors), errors[-1]) == (21, "counter: nothing was imported; problems: 1,000")
 
 
-def test_sources_add_up_and_a_dry_run_adds_nothing(run, load):
-    assert "would add 5" in load("sources,5", options=["--dry-run"]).stdout
-    for source in ("a", "b", "a"):
-        load("sources,5", options=["--source", source])
-    assert run("get", "sources").stdout == "10\n"
+def test_dry_run_adds_nothing(run, load):
+    assert load("dry,5", options=["--dry-run"]).stdout == "rows to import: 1 (total count: 5)\n"
+    assert run("get", "dry").stdout == "0\n"
 
 
 def test_rows_older_than_the_longest_retention_are_skipped(run, load):
@@ -101,62 +161,65 @@ def test_rows_older_than_the_longest_retention_are_skipped(run, load):
     assert run("get", "old@1d", "--last", 101).stdout == "11\n"
 
 
-def test_interrupted_import_resumes(run, load, monkeypatch):
-    lines = [f"part/{number},1" for number in range(1200)]
+@pytest.fixture
+def interrupt(load, monkeypatch):
+    """A function that imports the given lines, but loses the response to the first batch."""
     increment_many = Counters.increment_many
 
     def lose_response(*args, **options):
         increment_many(*args, **options)
         raise MayHaveCounted("no response")
 
-    with monkeypatch.context() as patch:
-        patch.setattr(Counters, "increment_many", lose_response)
-        status, _, errors = load(*lines)
-    assert status == 75
-    assert "to retry safely, run: counter import" in errors
-    assert load(*lines).stdout.startswith("rows: 700 new, 0 changed, 500 unchanged")
+    def interrupt(*lines):
+        with monkeypatch.context() as patch:
+            patch.setattr(Counters, "increment_many", lose_response)
+            status, _, errors = load(*lines)
+        assert status == 75
+        assert "to retry safely, run: counter import" in errors
+
+    return interrupt
+
+
+def test_interrupted_import_resumes(run, load, interrupt):
+    lines = [f"part/{number},1" for number in range(1200)]
+    interrupt(*lines)
+    assert "rows imported: 202 (total count: 202)\nrows skipped: 998" in load(*lines).stdout
     assert run("sum", "part/").stdout == "1200\n"
+
+
+def test_import_resumes_after_its_oldest_rows_have_expired(run, load, interrupt, monkeypatch):
+    lines = [f"aging@1d:7,{TODAY - timedelta(days)},{days}" for days in (7, 2, 1)]
+    interrupt(*lines)
+    monkeypatch.setattr(Counters, "now", lambda _: time.time() + 86_400)
+    load(*lines)
+    assert run("get", "aging@1d", "--last", 8).stdout == "10\n"
+
+
+def test_set_completes_an_interrupted_import(run, load, interrupt):
+    lines = [f"completed@1d,{day},5" for day in (YESTERDAY, TODAY)]
+    interrupt(*lines)
+    load(*lines, options=["--set"])
+    load(*lines, options=["--add"])
+    assert run("get", "completed@1d", "--last", 2).stdout == "10\n"
+
+
+def test_import_stops_at_a_batch_that_was_lost(run, load, monkeypatch):
+    lines = [f"lost@1d,{day},5" for day in (YESTERDAY, TODAY)]
+    with monkeypatch.context() as patch:
+        patch.setattr(Counters, "increment_many", lambda *_, at: {})
+        assert load(*lines).status == 75
+    load(*lines)
+    assert run("get", "lost@1d", "--last", 2).stdout == "10\n"
 
 
 def test_import_that_fills_the_node_says_how_far_it_got(load):
     with run_node("--max-counters", "1100") as url:
-        lines = [f"full/{number},1" for number in range(600)]
+        lines = [f"full/{number},1" for number in range(1200)]
         status, _, errors = load(*lines, options=["--servers", url])
     assert status == 75
     assert "--max-counters" in errors
-    assert "stopped after importing 500 of 600 rows" in errors
+    assert "stopped after importing 998 of 1,200 rows" in errors
     assert "to retry safely, run: counter import" in errors
-
-
-@pytest.mark.parametrize("selection", [["gone/a@24h"], ["--prefix", "gone/a", "--yes"]])
-def test_deleted_counter_can_be_imported_again(run, load, counter_node, monkeypatch, selection):
-    monkeypatch.setenv("COUNTER_SERVERS", counter_node)
-
-    def load_both_sources():
-        for source in ("x", "y"):
-            load(f"gone/a@1d:400,{TODAY},5", "gone/b,7", options=["--source", source])
-
-    load_both_sources()
-    run("delete", *selection)
-    run("incr", "gone/a@1d", 100)
-    load_both_sources()
-    assert run("ls", "gone/").stdout == "gone/a@1d:400\t110\ngone/b\t14\n"
-
-
-def test_replayed_deletion_does_not_make_an_import_count_twice(run, load):
-    for _ in range(2):
-        run("delete", "replayed", "--key", "delete-replayed")
-        load("replayed,5")
-    assert run("get", "replayed").stdout == "5\n"
-
-
-def test_import_explains_how_to_restore_a_counter_deleted_elsewhere(run, load, shared_node):
-    load("elsewhere,5")
-    requests.delete(f"{shared_node}/count/elsewhere")
-    assert "`counter delete elsewhere`" in load("elsewhere,5").stderr
-    run("delete", "elsewhere")
-    assert load("elsewhere,5").stderr == ""
-    assert run("get", "elsewhere").stdout == "5\n"
 
 
 def test_simultaneous_imports_count_once(run, load, monkeypatch):
@@ -168,13 +231,13 @@ def test_simultaneous_imports_count_once(run, load, monkeypatch):
         return increment_many(*args, **options)
 
     monkeypatch.setattr(Counters, "increment_many", let_another_import_finish_first)
-    load("raced,5")
+    assert "another import of this file" in load("raced,5").stderr
     assert run("get", "raced").stdout == "5\n"
 
 
 def test_import_reports_every_invalid_line(run, load):
     invalid = ["a,x", "b,", "c,1.5", "d", ",1", "e@1d,1", f"f,{TODAY},1", "g@1d,2026-11,1"]
-    invalid += ["h@1d,2999-01-01,1", "i@1d,2026-11-03 10:00,1"]
+    invalid += ["h@1d,2999-01-01,1", "i@1d,2026-11-03 10:00,1", "k@12mo,2026,1"]
     status, output, errors = load(*invalid, "ok,1", "a/../b,3", f"j@1d:9999,{TODAY},1")
     assert (status, output) == (1, "")
     assert len(re.findall(r"^line \d+", errors, re.MULTILINE)) == len(invalid)

@@ -16,7 +16,6 @@ from click.shell_completion import (
 
 from .. import __version__
 from ..results import CounterError, MayHaveCounted, NotSafeYet, Unreachable
-from .ledger import Twins
 from .options import (
     NAME,
     ExitStatus,
@@ -143,13 +142,10 @@ def reset(invocation: Invocation, name: str, to: int, at: str | None, key: str |
 def delete(
     invocation: Invocation, name: str | None, key: str | None, prefix: str | None, yes: bool
 ) -> int:
-    """Erase counters with all their windows, and the record of their imports."""
+    """Erase counters with all their windows."""
     if name and not prefix:
         key = key or invocation.generate_key()
-        counters = invocation.connect(writing=True)
-        if not counters.delete(name, key=key).replayed:  # or it may have been imported since
-            invocation.progress = "deleting the counter, but not the record of its imports"
-            Twins(counters).delete(name)
+        invocation.connect(writing=True).delete(name, key=key)
         return ExitStatus.OK
     if name or key or not prefix:  # an empty prefix is more likely an unset variable than a wish
         raise click.UsageError("delete takes either NAME [--key KEY] or a non-empty --prefix")
@@ -157,11 +153,9 @@ def delete(
     if names and not yes and not confirm_deletion(names):
         return ExitStatus.REFUSED
     counters = invocation.connect(writing=True)
-    twins = Twins(counters)
     for number, name in enumerate(names, start=1):
         counters.delete(name)
         invocation.progress = f"deleting {number:,} of {len(names):,} counters"
-        twins.delete(name)
     with tolerate_output_errors():
         click.echo(f"counters deleted: {len(names):,}")
     return ExitStatus.OK
