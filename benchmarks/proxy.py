@@ -54,7 +54,7 @@ def wait_until_ready(nodes: Sequence[Server]) -> None:
 @contextlib.contextmanager
 def run_nginx(port: int, nodes: Sequence[Server], folder: Path) -> Iterator[None]:
     """Run the shipped file, changing only its ports and where it keeps its own files."""
-    config = (ROOT / "deploy/nginx.conf").read_text().replace("8000", f"{HOST}:{port}")
+    config = (ROOT / "deploy/nginx.conf").read_text().replace("127.0.0.1:8000", f"{HOST}:{port}")
     for placeholder, node in enumerate(nodes, start=8080):
         config = config.replace(f"{HOST}:{placeholder}", f"{HOST}:{node.port}")
     (folder / "nginx.conf").write_text(config.replace("http {", "http { access_log off;"))

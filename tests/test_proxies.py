@@ -290,3 +290,11 @@ def test_body_survives_refused_connections(start_proxy, start_node, headers):
     for number in range(10):
         response = proxy.post(f"/increment/{number}", json={"amount": 5}, headers=headers)
         assert response.json()["count"] == 5
+
+
+def test_proxy_listens_only_on_loopback(start_proxy, start_node):
+    proxy = start_proxy([start_node().address] * 3)
+    _, _, port = proxy.address.rpartition(":")
+    with socket.socket() as client:
+        client.settimeout(1)
+        assert client.connect_ex(("127.0.0.2", int(port))) != 0
