@@ -4,6 +4,8 @@ import os
 import shutil
 import subprocess
 import sys
+import tarfile
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -19,7 +21,7 @@ DEBIAN_12 = ("requests==2.28.1", "urllib3==1.26.12")
 @pytest.fixture
 def checkout(tmp_path, monkeypatch):
     """Make a copy of the project the working directory, and put uv on the PATH."""
-    ignored = shutil.ignore_patterns(".*", "build", "*.egg-info", "tests")
+    ignored = shutil.ignore_patterns(".*", "build", "dist", "*.egg-info", "__pycache__")
     monkeypatch.chdir(shutil.copytree(PROGRAM.parent, tmp_path / "project", ignore=ignored))
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
 
@@ -44,6 +46,18 @@ def test_advice_in_a_virtual_environment_works(checkout):
 def test_advice_in_an_environment_of_uv_works(checkout):
     run_program("uv", "venv")
     run_program(*read_advice(".venv/bin/python", "counter_server.py"), "--version")
+
+
+@pytest.mark.parametrize("project", [".", "./client"])
+def test_packages_include_the_license_but_no_tests(checkout, project):
+    run_program("uv", "build", "--no-build-isolation", "--python", sys.executable, project)
+    (sdist_path,) = Path(project).glob("dist/*.tar.gz")
+    (wheel_path,) = Path(project).glob("dist/*.whl")  # built from the sdist
+    with tarfile.open(sdist_path) as sdist, zipfile.ZipFile(wheel_path) as wheel:
+        for names in (sdist.getnames(), wheel.namelist()):
+            assert any(name.endswith("/LICENSE") for name in names)
+            assert not any("tests" in name.split("/") for name in names)
+    assert Path(project, "LICENSE").read_text() == Path("LICENSE").read_text()
 
 
 @pytest.mark.parametrize("project", [".", "./client"])
