@@ -1,10 +1,12 @@
-"""examples/public_page.html in a real browser."""
+"""examples/count_views.js, and the page that loads it, in a real browser."""
 
+import contextlib
 import re
+import shutil
+import subprocess
 import threading
-from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import quote
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import unquote
 
 import pytest
 from counter_client import escape_name
@@ -12,49 +14,150 @@ from counter_client import escape_name
 from tests.helpers import PROGRAM, wait_until, write_private
 from tests.test_docs import find_blocks, read
 
-pytestmark = pytest.mark.heavy
-
 PAGE = (PROGRAM.parent / "examples/public_page.html").read_text(encoding="utf-8")
-TOKENS = re.search(r"printf '(.*)'", PAGE)[1].replace(r"\n", "\n")
+SCRIPT = (PROGRAM.parent / "examples/count_views.js").read_text(encoding="utf-8")
+TOKENS = re.search(r"printf '(.*)'", PAGE)[1].replace(r"\n", "\n") + "read owner\n"
+PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
+
+
+class Site(ThreadingHTTPServer):
+    """Serves `pages` by path, and the example page at every other path."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), SiteHandler)
+        self.url = f"http://localhost:{self.server_port}"
+        self.pages = {"/count_views.js": SCRIPT}
+        self.requested = []
+        self.node = None
+
+    def add_page(self, path, html):
+        """Add a page that has the script inline, as the guide shows it, after some HTML."""
+        script = SCRIPT.replace("https://counter.example", self.node.url)
+        self.pages[path] = f"<!doctype html>{html}<script>{script}</script>"
+
+    def list_views(self):
+        response = self.node.get("/counts?last=2", headers={"Authorization": "Bearer owner"})
+        return {name.partition("@")[0]: views for name, views in response.json()["counts"].items()}
+
+
+class SiteHandler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        site = self.server
+        site.requested.append(self.path)
+        body = site.pages.get(self.path, PAGE.replace("http://localhost:8080", site.node.url))
+        self.send_response(200)
+        self.send_header("Content-Type", "text/javascript" if body == SCRIPT else "text/html")
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, *_):
+        pass
 
 
 @pytest.fixture
-def origin(tmp_path):
-    """The origin of a static web server for tmp_path."""
-    handler = partial(SimpleHTTPRequestHandler, directory=tmp_path)
-    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever).start()
-        yield f"http://localhost:{server.server_port}"
-        server.shutdown()
+def site(start_node, tmp_path):
+    with Site() as site:
+        tokens = write_private(tmp_path / "tokens", TOKENS)
+        site.node = start_node(token_file=tokens, cors_origin=(site.url,))
+        threading.Thread(target=site.serve_forever).start()
+        yield site
+        site.shutdown()
 
 
-def test_page_counts_and_shows_its_views_without_a_token(browser, start_node, origin, tmp_path):
-    node = start_node(token_file=write_private(tmp_path / "tokens", TOKENS), cors_origin=(origin,))
-    page = PAGE.replace("http://localhost:8080", node.url)
-    (tmp_path / "index.html").write_text(page, encoding="utf-8")
+@pytest.fixture
+def visit(browser, site):
+    """A function that opens a path, by default as a person's browser would."""
 
-    def shown_views():
-        return browser.find_element("id", "views").text
+    def visit(path, user_agent=PERSON, is_automated=False):
+        browser.execute_cdp_cmd("Emulation.setUserAgentOverride", {"userAgent": user_agent})
+        source = f"Object.defineProperty(navigator, 'webdriver', {{value: {int(is_automated)}}})"
+        added = browser.execute_cdp_cmd(
+            "Page.addScriptToEvaluateOnNewDocument", {"source": source}
+        )
+        browser.get(site.url + path)
+        browser.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", added)
 
-    browser.get(origin)
-    wait_until(lambda: shown_views() == "1")
-    browser.refresh()
-    wait_until(lambda: shown_views() == "2")
-
-
-@pytest.mark.parametrize("path", ["/@alice/", "/über uns/日本語/", "/100%/a+b/%40/"])
-def test_page_names_its_counter_as_the_client_does(browser, start_node, origin, tmp_path, path):
-    node = start_node(cors_origin=(origin,))
-    folder = tmp_path / path.strip("/")
-    folder.mkdir(parents=True)
-    page = PAGE.replace("http://localhost:8080", node.url)
-    (folder / "index.html").write_text(page, encoding="utf-8")
-    browser.get(origin + quote(path, safe="/@+"))
-    expected = {escape_name(f"views{path}") + "@1d:400": 1}
-    wait_until(lambda: node.get("/counts?last=2").json()["counts"] == expected)
+    yield visit
+    browser.get("about:blank")
 
 
-def test_guide_names_counters_as_the_page_does():
-    [script] = find_blocks(read("docs/guides/page-views.md"), "js")
-    *naming, _send = script.splitlines()
-    assert all(line in PAGE for line in naming)
+@contextlib.contextmanager
+def open_without_driver(url, profile):
+    """Open a URL in a Chromium that, unlike a driven one, prerenders pages."""
+    chromium = shutil.which("chromium") or shutil.which("chromium-browser")
+    flags = ["--headless", "--no-sandbox", "--no-proxy-server", "--remote-debugging-port=0"]
+    flags += [f"--user-agent={PERSON}", "--disable-blink-features=AutomationControlled"]
+    with subprocess.Popen([chromium, *flags, f"--user-data-dir={profile}", url]) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+def test_guide_shows_the_script():
+    assert find_blocks(read("docs/guides/page-views.md"), "js") == [SCRIPT]
+
+
+@pytest.mark.heavy
+def test_page_counts_and_shows_its_views_without_a_token(browser, visit):
+    for views in "12":
+        visit("/")
+        wait_until(lambda views=views: browser.find_element("id", "views").text == views)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "path", ["/@alice/", "/über uns/日本語/", "/100%25/a+b&c/%40/", "/100%", "/caf%E9", "/a%0Ab"]
+)
+def test_script_names_its_counter_as_the_client_does(site, visit, path):
+    visit(path)
+    wait_until(lambda: site.list_views() == {escape_name(f"views{unquote(path)}"): 1})
+
+
+@pytest.mark.heavy
+def test_long_path_is_cut_between_characters(site, visit):
+    visit("/" + "語" * 100)
+    wait_until(lambda: site.list_views() == {"views/" + "語" * 83: 1})
+
+
+@pytest.mark.heavy
+def test_script_leaves_the_variables_of_the_page_alone(site, visit):
+    site.add_page("/", "<script>const path = 1, name = 2; let count, server</script>")
+    visit("/")
+    wait_until(lambda: site.list_views() == {"views/": 1})
+
+
+@pytest.mark.heavy
+def test_robots_are_not_counted(site, visit):
+    visit("/automated", is_automated=True)
+    visit("/crawler", "Mozilla/5.0 (compatible; Googlebot/2.1)")
+    visit("/preview", "Slackbot 1.0")
+    visit("/person")
+    assert wait_until(site.list_views) == {"views/person": 1}
+
+
+@pytest.mark.heavy
+@pytest.mark.usefixtures("browser")  # skips the test if Chromium is missing
+def test_page_counts_when_it_is_shown_rather_than_when_it_is_loaded(site, tmp_path):
+    """The list prerenders two pages and opens one of them, which goes back to the list."""
+    rules = '{"prerender": [{"urls": ["/opened", "/unopened"]}]}'
+    announce = "<script>onload = () => fetch('/ran')</script>"
+    site.add_page(
+        "/list",
+        f"""<script type="speculationrules">{rules}</script>
+        <script>const timer = setInterval(async () => {{
+          if (await (await fetch("/next")).text() !== "go") return;
+          clearInterval(timer);
+          location = "/opened";
+        }}, 100)</script>""",
+    )
+    go_back = "<script>document.onprerenderingchange = () => setTimeout(() => history.back(), 500)"
+    site.add_page("/opened", f"{announce}{go_back}</script>")
+    site.add_page("/unopened", announce)
+
+    with open_without_driver(f"{site.url}/list", tmp_path / "profile"):
+        wait_until(lambda: site.requested.count("/ran") == 2)
+        assert wait_until(site.list_views) == {"views/list": 1}
+        site.pages["/next"] = "go"
+        wait_until(lambda: site.list_views() == {"views/list": 2, "views/opened": 1})
+    assert site.requested.count("/list") == 1
