@@ -1,11 +1,12 @@
-"""Load a web server's access log into daily counters, and report on it.
+"""Load the page views in a web server's access log into daily counters, and report on it.
 
     pip install requests ./client
     python counter_server.py &
     python examples/access_log.py /blog/ < access.log
 
 The log must be in Common or Combined Log Format, and less than 400 days old. Each run counts it
-again. Set COUNTER_SERVERS to use nodes other than localhost:8080.
+again. Images, scripts, downloads, redirects and failed requests are not page views. Set
+COUNTER_SERVERS to use nodes other than localhost:8080.
 """
 
 import collections
@@ -17,23 +18,33 @@ from urllib.parse import unquote
 from counter_client import Counters, escape_name
 
 DAILY = "@1d:400"  # one window per day, retained for 400 days
-REQUEST = re.compile(r'\[(?P<day>[^:\]]+):[^\]]+\] "\S+ (?P<path>/[^?\s]*)')
+# 304 means that the browser showed the page from its cache.
+REQUEST = re.compile(r'\[(?P<day>[^:\]]+):[^\]]+\] "GET (?P<path>/[^?\s]*)[^"]*" (200|304) ')
+EXTENSION = re.compile(r"\.([a-z][a-z0-9]*)$")
+PAGE_EXTENSIONS = {"html", "htm", "xhtml", "php", "asp", "aspx", "jsp"}
+
+
+def is_page(path: str) -> bool:
+    """Return True for paths such as /blog/, /about.html and /v1.2, but not /favicon.ico."""
+    extension = EXTENSION.search(path.lower())
+    return extension is None or extension[1] in PAGE_EXTENSIONS
+
 
 views_by_day = collections.defaultdict(collections.Counter)
 for line in sys.stdin:
-    if request := REQUEST.search(line):
+    if (request := REQUEST.search(line)) and is_page(request["path"]):
         day = datetime.strptime(request["day"], "%d/%b/%Y").date()  # in the server's time zone
         path = unquote(request["path"])  # as a web framework would report it
         views_by_day[day][escape_name(f"views{path}") + DAILY] += 1
 if not views_by_day:
-    sys.exit("found no requests in the log")
+    sys.exit("found no page views in the log")
 
 with Counters() as counters:
     for day, views in views_by_day.items():
         counters.increment_many(views, at=day)
 
     period = {"start": min(views_by_day), "end": max(views_by_day) + timedelta(days=1)}
-    print("Requests per day")
+    print("Views per day")
     for start, count in counters.sum("views/", **period).windows:
         print(f"{count:8} {start:%Y-%m-%d}")
     print("Top ten")

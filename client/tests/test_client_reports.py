@@ -140,10 +140,12 @@ def test_csv_that_is_cut_short_is_fetched_from_another_node(scripted_node, conne
 
 
 def test_access_log_example(counter_node):
-    paths = ["/", "/blog/@ann", "/blog/a%20b", *(f"/{number}" for number in range(10))]
+    paths = ["/", "/blog/@ann", "/blog/a%20b", "/a.html", *(f"/v1.{n}" for n in range(9))]
     rng = random.Random(0)
     views = [(day(rng.randrange(3)), path) for n, path in enumerate(paths) for _ in range(20 - n)]
     log = [f'::1 - - [{d:%d/%b/%Y}:10:05:03 +0000] "GET {p}?q HTTP/1.1" 200 1' for d, p in views]
+    for request in ('GET /favicon.ico?2 HTTP/1.1" 200', 'GET /x HTTP/1.1" 404', 'HEAD /" 200'):
+        log += [f'::1 - - [{day(0):%d/%b/%Y}:10:05:03 +0000] "{request} 1'] * 50
     output = subprocess.check_output(
         [sys.executable, CLIENT.parent / "examples/access_log.py", "/blog/"],
         input="\n".join([*log, "not a request"]),
