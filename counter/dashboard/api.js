@@ -74,15 +74,20 @@ export function createPoller({task, onError, minPauseMs, maxPauseMs, timeoutMs})
     if (document.hidden) return;
     const run = currentRun = new AbortController();
     let workMs = 0;
+    let countedUntil = 0; // requests may overlap, and that time counts once
 
     const get = async (path, query) => {
       const startedAt = performance.now();
       const signal = AbortSignal.any([run.signal, AbortSignal.timeout(timeoutMs)]);
-      const addWork = () => { workMs += performance.now() - startedAt; };
-      const body = await request(path, query, {signal}).finally(addWork);
-      fastestMs = Math.min(fastestMs, performance.now() - startedAt);
-      workMs -= fastestMs;
-      return body;
+      let networkMs = 0;
+      try {
+        const body = await request(path, query, {signal});
+        networkMs = fastestMs = Math.min(fastestMs, performance.now() - startedAt);
+        return body;
+      } finally {
+        workMs += performance.now() - Math.max(startedAt + networkMs, countedUntil);
+        countedUntil = performance.now();
+      }
     };
 
     await task(get).catch(error => {

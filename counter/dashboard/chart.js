@@ -7,6 +7,7 @@ const MAX_TICKS = 6;
 const BAR_SHARE = 0.78; // of the space for a bar; the rest is the gap
 const MAX_BAR_WIDTH = 0.08;
 const MIN_HEIGHT = 0.01; // so that a small value does not look like none
+const LEGEND = {partial: "Partial", context: "Not in the total"};
 
 const percent = fraction => `${100 * fraction}%`;
 
@@ -32,33 +33,23 @@ export class Chart {
     this.#slider.onblur = () => this.#showReadout(false);
   }
 
-  /** Draw bars, as described in report.js. */
-  show(title, bars) {
+  /** Draw bars, as described in bars.js. */
+  show(caption, bars) {
     this.#bars = bars;
     this.#slider.max = bars.length - 1;
     if (!this.#isPointedAt) this.#slider.value = this.#slider.max;
-    const values = bars.map(bar => Number(bar.value));
-    const lines = chooseGridLines(Math.min(0, ...values), Math.max(0, ...values));
+    const lines = chooseGridLines(...findRange(bars));
     const toY = value => (lines.at(-1) - value) / (lines.at(-1) - lines[0]);
-    const width = Math.min(BAR_SHARE / bars.length, MAX_BAR_WIDTH);
     const levels = lines.map(value => percent(toY(value)));
-
     const grid = levels.map(y => createShape("line", {x2: "100%", y1: y, y2: y}));
-    const rectangles = values.map((value, slot) => {
-      const height = value === 0 ? 0 : Math.max(Math.abs(toY(value) - toY(0)), MIN_HEIGHT);
-      return createShape("rect", {
-        class: bars[slot].style,
-        x: percent((slot + 0.5) / bars.length - width / 2),
-        y: percent(value > 0 ? toY(0) - height : toY(0)),
-        width: percent(width),
-        height: percent(height),
-      });
-    });
+    const legend = Object.entries(LEGEND)
+      .filter(([style]) => bars.some(bar => bar.style === style))
+      .map(([style, text]) => create("span", {className: `key ${style}`}, text));
     const scale = levels.map((top, line) => createLabel(formatCompact(lines[line]), {top}));
-    this.#find("svg").replaceChildren(...grid, ...rectangles);
+    this.#find("svg").replaceChildren(...grid, ...createRectangles(bars, toY));
     setChildren(this.#find(".scale"), ...scale);
     setChildren(this.#find(".ticks"), ...createTicks(bars));
-    setChildren(this.#find(".title"), title);
+    setChildren(this.#find(".title"), caption, " ", ...legend);
     this.#showReadout(this.#isPointedAt);
   }
 
@@ -76,6 +67,33 @@ export class Chart {
   #find(selector) {
     return this.#figure.querySelector(selector);
   }
+}
+
+/** Draw bars into an <svg>, with no scale. */
+export function drawTrend(svg, bars) {
+  const [min, max] = findRange(bars);
+  svg.replaceChildren(...createRectangles(bars, value => (max - value) / (max - min)));
+}
+
+function findRange(bars) {
+  const values = bars.map(bar => Number(bar.value));
+  return [Math.min(0, ...values), Math.max(1, ...values)];
+}
+
+/** `toY` maps a value to its distance from the top, as a fraction of the height. */
+function createRectangles(bars, toY) {
+  const width = Math.min(BAR_SHARE / bars.length, MAX_BAR_WIDTH);
+  return bars.map((bar, slot) => {
+    const value = Number(bar.value);
+    const height = value === 0 ? 0 : Math.max(Math.abs(toY(value) - toY(0)), MIN_HEIGHT);
+    return createShape("rect", {
+      class: bar.style,
+      x: percent((slot + 0.5) / bars.length - width / 2),
+      y: percent(value > 0 ? toY(0) - height : toY(0)),
+      width: percent(width),
+      height: percent(height),
+    });
+  });
 }
 
 /** Return a few round integers in ascending order, which enclose `min` and `max`. */

@@ -47,7 +47,7 @@ export class Cluster {
   #show() {
     if (this.#self === null) return;
     const {cluster, version, uptime_s} = this.#self;
-    const problem = this.#describeProblem();
+    const problem = [...this.#describeProblem(), ...this.#describeLimits()];
     document.title = `${problem.length > 0 ? "⚠ " : ""}${cluster} · Counter`;
     document.body.classList.toggle("offline", this.#isOffline);
     setChildren(byId("cluster"), cluster);
@@ -81,6 +81,11 @@ export class Cluster {
     const addresses = failing.map(peer => peer.address);
     const names = failing.length > MAX_NAMED ? `${failing.length} nodes` : formatList(addresses);
     return [`Cannot reach ${names}. Counting continues, but increments there may be missing.`];
+  }
+
+  #describeLimits() {
+    const warnings = this.#isOffline ? [] : this.#self.limit_warnings ?? [];
+    return warnings.map(({detail}) => create("p", {}, `Some writes are not counted: ${detail}.`));
   }
 
   #createOwnRow() {

@@ -1,16 +1,18 @@
-// Signs in, and then keeps the page up to date: view.js reads the view from the URL, report.js
-// loads its numbers, and summary.js and ranking.js show them.
+// Signs in, and then keeps the page up to date. view.js reads the view from the URL. It is either
+// the overview (overview.js) or one report, which report.js loads for summary.js and ranking.js.
 
 import * as api from "dashboard/api.js";
+import {LiveHistory} from "dashboard/bars.js";
 import {Cluster} from "dashboard/cluster.js";
 import {byId, setChildren} from "dashboard/dom.js";
 import {formatList} from "dashboard/format.js";
+import {Overview, loadOverview} from "dashboard/overview.js";
 import {Panel} from "dashboard/panel.js";
-import {parsePeriod} from "dashboard/periods.js";
 import {Ranking} from "dashboard/ranking.js";
 import * as reports from "dashboard/report.js";
 import {showSummary} from "dashboard/summary.js";
 import {connectControls, readView, showKinds, showPeriod} from "dashboard/view.js";
+import {findZone} from "dashboard/zones.js";
 
 const REPORT_PACE = {minPauseMs: 1000, maxPauseMs: 300_000, timeoutMs: 30_000};
 const CLUSTER_PACE = {minPauseMs: 2000, maxPauseMs: 10_000, timeoutMs: 4000};
@@ -23,30 +25,46 @@ function startDashboard(permissions) {
   const pollers = [reportPoller, api.createPoller({task, onError, ...CLUSTER_PACE})];
   const panel = new Panel(permissions, reportPoller.restart);
   const ranking = new Ranking(new Panel(permissions, reportPoller.restart));
-  const history = new reports.LiveHistory();
+  const overview = new Overview();
+  const history = new LiveHistory();
   let shown = {hash: null, query: {}}; // where the numbers on the page came from
 
   async function refresh(get) {
-    const view = readView();
-    const kinds = await reports.loadKinds(get, view.prefix);
+    const view = {...readView(), zone: findZone(readView().tz)};
+    const {segments, omitted} = await reports.loadSegments(get, view);
+    if (segments.length === 0) {
+      showKinds([]);
+      segments.push(suggestCounter(view.prefix, permissions));
+    }
     const shownWindow = view.prefix === shown.query.prefix ? shown.query.window : null;
-    const kind = await reports.chooseKind(get, kinds, view, shownWindow);
-    showKinds(kinds, kind);
-    const now = kind.width && JSON.parse(await get("time")).time * 1000;
-    const period = kind.width && parsePeriod(view.period, kind.width, now);
-    showPeriod(period);
-    const example = kinds.length === 0 && suggestCounter(view.prefix, permissions);
-    if (kind.width) history.clear(); // it gets no samples meanwhile
-    const report = kind.width
-      ? await reports.loadWindowedReport(get, view, kind, period, now)
-      : await reports.loadPlainReport(get, view, kind, history);
-    if (example) report.only = example;
-    showMessage("");
+    const segment = reports.chooseSegment(segments, view, shownWindow);
+    showKinds(view.prefix.endsWith("/") ? segments : [], segment);
+    const query = segment
+      ? await refreshReport(get, view, segment)
+      : await refreshOverview(get, view, segments, omitted);
+    shown = {hash: location.hash, query};
+  }
+
+  async function refreshOverview(get, view, segments, omitted) {
+    const windowed = segments.find(segment => segment.width);
+    const time = windowed && loadTime(get); // if this fails, plain counters are still shown
+    overview.show(segments, await loadOverview(get, view, segments, time, history), omitted);
+    const now = await time?.catch(() => null);
+    showPeriod(now && reports.periodOf(view, windowed, now), true);
+    showPart("overview");
+    return {};
+  }
+
+  async function refreshReport(get, view, segment) {
+    const now = segment.width && await loadTime(get);
+    showPeriod(now && reports.periodOf(view, segment, now), false);
+    const report = await reports.loadReport(get, view, segment, now, history);
+    showPart("report");
     showSummary(report);
-    panel.show(report.summary, report.only);
+    panel.show(report.summary, report.only, report.only !== null && !segment.width);
     ranking.show(report, JSON.stringify(report.query) === JSON.stringify(shown.query));
-    shown = {hash: location.hash, query: report.query};
     byId("download").disabled = false;
+    return report.query;
   }
 
   function showError(error) {
@@ -76,20 +94,26 @@ function startDashboard(permissions) {
   restartAll();
 }
 
-/** Return a counter for the user to try in an empty view. Throws ApiError if there is none. */
+const loadTime = async get => JSON.parse(await get("time")).time * 1000;
+
+/** Return a segment for the user to try in an empty view. Throws ApiError if there is none. */
 function suggestCounter(filter, {write, mayRead, mayCount}) {
   if (filter) throw new api.ApiError(404, `no name starts with “${filter}”`);
   const ownNames = write.map(prefix => prefix.replace(/\/$/, "/visits"));
   const name = [api.DEFAULT_NAME, ...ownNames].find(name => mayRead(name) && mayCount(name));
   if (!name) throw new api.ApiError(404, "no counters yet");
-  return api.parseName(name);
+  return reports.createSegment({name, window: api.PLAIN_WINDOW, counters: 0});
 }
 
-/** Show a message in place of the report, or the report if the message is empty. */
-function showMessage(text) {
-  setChildren(byId("message"), text);
-  byId("report").hidden = text !== "";
+/** Show "overview", "report" or "message", and hide the others. */
+function showPart(part) {
+  for (const id of ["overview", "report", "message"]) byId(id).hidden = id !== part;
   byId("stale").hidden = true;
+}
+
+function showMessage(text) {
+  showPart("message");
+  setChildren(byId("message"), text);
 }
 
 function askForToken({status}) {

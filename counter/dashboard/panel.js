@@ -1,15 +1,18 @@
-// A reading's notes and chart and, if it is of one counter, the buttons that change that counter.
+// A reading's change, notes and chart and, if it is of one counter, the buttons that edit it.
 
 import {DEFAULT_NAME, NO_RESPONSE, getToken, write} from "dashboard/api.js";
 import {Chart} from "dashboard/chart.js";
 import {cloneTemplate, create, openDialog, setChildren} from "dashboard/dom.js";
 import {formatCount} from "dashboard/format.js";
+import {formatIsoDate} from "dashboard/periods.js";
+import {describeChange} from "dashboard/summary.js";
 
 export class Panel {
   element = cloneTemplate("panel");
   #chart = new Chart(this.#find(".chart"));
   #permissions;
   #onChange;
+  #name;
 
   /** `onChange` is called after the user has changed a counter. */
   constructor(permissions, onChange) {
@@ -17,14 +20,21 @@ export class Panel {
     this.#onChange = onChange;
   }
 
-  /** Show a reading. `counter` is null if it is the sum of several. */
-  show(reading, counter) {
-    const {notes, bars, span} = reading;
+  /**
+   * Show a reading. `counter` is null if it is the sum of several. The buttons are folded away,
+   * unless this `isLiveView`: a page with just one plain counter.
+   */
+  show(reading, counter, isLiveView = false) {
+    const {notes, bars, caption, span} = reading;
+    setChildren(this.#find(".change"), ...describeChange(reading));
     setChildren(this.#find(".notes"), ...notes.map(note => create("li", {}, note)));
-    this.#chart.show(describeChart(reading), bars);
+    this.#chart.show(caption, bars);
+    this.element.classList.toggle("live", isLiveView);
+    if (counter?.name !== this.#name) this.#find("details").open = isLiveView;
+    this.#name = counter?.name;
 
-    // An increment goes to the current window, so in a past period it would seem to do nothing.
-    const isCurrent = span?.includesNow ?? true;
+    // An increment goes to the current window, so in another period it would seem to do nothing.
+    const isCurrent = span?.includes(span.currentAtNode) ?? true;
     const mayAdd = counter && isCurrent && this.#permissions.mayCount(counter.name);
     const mayWrite = counter && this.#permissions.mayWrite(counter.name);
     this.#offer(".add", mayAdd, () => this.#add(counter));
@@ -44,14 +54,14 @@ export class Panel {
     });
   }
 
-  #askToSet({name, base}, {span, bars}) {
+  #askToSet({name, base}, {span, windows}) {
     const input = create("input", {required: true, pattern: "-?[0-9][0-9,]*", autofocus: true});
-    const choice = span && createWindowChoice(bars, span);
+    const choice = span && createWindowChoice(windows, span);
     const replaced = span ? `one ${span.width.noun}'s count` : "its value";
     openDialog({
       title: `Set ${base}`,
       text: `This replaces ${replaced}, on every node.`,
-      fields: {...choice && {"Window (UTC)": choice}, "New value": input},
+      fields: {...choice && {Window: choice}, "New value": input},
       verb: "Set",
       action: () => this.#write("POST", "reset", name, {
         to: input.value.replaceAll(",", ""),
@@ -80,19 +90,13 @@ export class Panel {
   }
 }
 
-function describeChart({span, bars}) {
-  if (!span) return "Live: changes as this page sees them";
-  const hasContext = bars[0].style === "context";
-  return `Per ${span.width.noun}${hasContext ? ", with earlier ones in gray" : ""}`;
-}
-
-/** Return a <select> of a span's windows, latest first. Its value is a Unix time in seconds. */
-function createWindowChoice(bars, {width, first, current}) {
-  const options = bars
-    .filter(({index}) => index >= first && index <= current)
-    .map(({index, label, value}) => {
-      return new Option(`${label}: ${formatCount(value)}`, width.startOf(index) / 1000);
-    });
+/** Return a <select> of windows, latest first. Its value suits the parameter `at`. */
+function createWindowChoice(windows, {width}) {
+  const options = windows.map(({index, value}) => {
+    const start = width.startOf(index);
+    const at = width.isDated ? formatIsoDate(start) : start / 1000; // only a date may lie ahead
+    return new Option(`${width.formatWindows(index)}: ${formatCount(value)}`, at);
+  });
   return create("select", {required: true}, ...options.reverse());
 }
 

@@ -1,9 +1,8 @@
 // The ranked list. A counter's detail opens inside its row.
 
-import {DEFAULT_NAME} from "dashboard/api.js";
-import {byId, create, setChildren} from "dashboard/dom.js";
+import {arrange, byId, create, setChildren} from "dashboard/dom.js";
 import {formatCount, pluralize} from "dashboard/format.js";
-import {MAX_ROWS} from "dashboard/report.js";
+import {ROWS} from "dashboard/report.js";
 import {createLink, createNameLinks, linkTo, readView} from "dashboard/view.js";
 
 export class Ranking {
@@ -44,8 +43,7 @@ export class Ranking {
     const row = this.#rows.get(opened.name);
     if (row.contains(this.#panel.element)) return;
     row.append(this.#panel.element);
-    const wasAskedFor = opened.name !== DEFAULT_NAME || row.matches(":focus-within");
-    if (wasAskedFor) row.scrollIntoView({block: "nearest"});
+    row.scrollIntoView({block: "nearest"});
   }
 }
 
@@ -60,10 +58,10 @@ function createRow(name) {
   return create("li", {}, line);
 }
 
-function fillRow(row, counter, {kind, opened, summary: {span}}) {
-  const isIncomplete = span && span.current - counter.keep > span.first;
+function fillRow(row, counter, {segment, opened, summary: {span}}) {
+  const isIncomplete = span && span.currentAtNode - counter.keep > span.first;
   const badge = isIncomplete ? create("small", {}, "incomplete") : "";
-  setChildren(row.querySelector(".name"), ...createNameLinks(counter.base, kind), " ", badge);
+  setChildren(row.querySelector(".name"), ...createNameLinks(counter.base, segment), " ", badge);
   const button = row.querySelector(".value");
   setChildren(button, formatCount(counter.value));
   button.ariaLabel = `${counter.base}: ${button.textContent}`;
@@ -73,20 +71,10 @@ function fillRow(row, counter, {kind, opened, summary: {span}}) {
 function showHeadings({counters, summary: {size, span}}) {
   const isWhole = counters.length >= size;
   const title = isWhole ? pluralize(size, "counter") : `Top ${formatCount(counters.length)}`;
-  const more = counters.length < MAX_ROWS
+  const more = counters.length < ROWS.max
     ? createLink({limit: counters.length * 4}, {}, "Show more")
     : "Narrow the filter, or download the CSV, to see the rest.";
   setChildren(byId("ranking-title"), title);
   setChildren(byId("column"), String(span ?? "All time"));
   setChildren(byId("more"), isWhole ? "" : more);
-}
-
-/** Make `rows` the children of `list`, touching it only if they differ. */
-function arrange(list, rows) {
-  const isInPlace = (row, position) => row === list.children[position];
-  if (rows.length !== list.children.length || !rows.every(isInPlace)) {
-    const focused = document.activeElement;
-    list.replaceChildren(...rows);
-    focused.focus({preventScroll: true});
-  }
 }

@@ -1,17 +1,17 @@
 // The view is what the user has chosen to see. The URL's fragment holds all of it:
 //
-//   #prefix=views/&period=last-month&window=1d&limit=100&counter=views/home@1d
+//   #prefix=views/&period=last-month&tz=Asia/Tokyo&window=1d&limit=100&counter=views/home@1d
 //
 // Most controls are therefore plain links, and the Back button works.
 
-import {DEFAULT_NAME} from "dashboard/api.js";
 import {byId, create, setChildren} from "dashboard/dom.js";
 import {capitalize, formatCount} from "dashboard/format.js";
 import {PRESETS, formatIsoDate} from "dashboard/periods.js";
+import {LOCAL, UTC, findZone} from "dashboard/zones.js";
 
 const TYPING_PAUSE_MS = 250;
-const INITIAL_LIST = {limit: "", counter: DEFAULT_NAME}; // `counter` is the one that is open
-const INITIAL_VIEW = {prefix: "", period: "", window: "", ...INITIAL_LIST};
+const INITIAL_LIST = {limit: "", counter: ""}; // `counter` is the one that is open
+const INITIAL_VIEW = {prefix: "", period: "", tz: UTC.name, window: "", ...INITIAL_LIST};
 
 /** Return the view as an object of strings. */
 export function readView() {
@@ -50,14 +50,19 @@ export function createNameLinks(name, {window}) {
 /** Make the filter and the dates change the view, and the filter follow it. */
 export function connectControls() {
   const filter = byId("prefix");
-  const showPrefix = () => { filter.value = readView().prefix; };
+  const showView = () => {
+    const {prefix, tz} = readView();
+    filter.value = prefix;
+    byId("cluster").href = linkTo({...INITIAL_VIEW, tz});
+    showZones(findZone(tz));
+  };
   onPause(filter, () => location.replace(linkTo({prefix: filter.value})));
   onPause(byId("dates"), () => {
     const period = `${byId("from").value}..${byId("to").value}`;
     if (byId("dates").checkValidity()) location.assign(linkTo({period}));
   });
-  addEventListener("hashchange", showPrefix);
-  showPrefix();
+  addEventListener("hashchange", showView);
+  showView();
   byId("controls").hidden = false;
 }
 
@@ -69,24 +74,38 @@ function onPause(element, handler) {
   });
 }
 
-/** Offer a choice between the kinds of counter that match the filter, if there are several. */
-export function showKinds(kinds, chosen) {
-  const links = kinds.map(kind => {
-    const size = create("small", {}, `(${formatCount(kind.counters)})`);
-    const label = [capitalize(kind.adjective), " ", size];
-    return createLink({window: kind.window}, {ariaCurrent: kind === chosen}, ...label);
+/** Offer UTC and the browser's zone. A link from someone else may have chosen a third. */
+function showZones(chosen) {
+  const zones = new Map([UTC, LOCAL, chosen].map(({name, label}) => [name, label]));
+  const toLink = ([tz, label]) => createLink({tz}, {ariaCurrent: tz === chosen.name}, label);
+  setChildren(byId("zones"), ...[...zones].map(toLink));
+}
+
+/** Offer a choice between segments that differ only in their kind, if there are several. */
+export function showKinds(segments, chosen) {
+  const links = segments.map(segment => {
+    const size = create("small", {}, `(${formatCount(segment.counters)})`);
+    const label = [capitalize(segment.adjective), " ", size];
+    return createLink({window: segment.window}, {ariaCurrent: segment === chosen}, ...label);
   });
   setChildren(byId("kinds"), ...links);
 }
 
-/** Show the chosen period, or hide the choice if there is none. */
-export function showPeriod(period) {
+/**
+ * Show the chosen period, or hide the choice if there is none. The overview also offers "Recent",
+ * where each tile has the period that suits its counters.
+ */
+export function showPeriod(period, isOverview) {
   byId("period").hidden = !period;
   if (!period) return;
+  const presets = isOverview ? [["", {label: "Recent"}], ...PRESETS] : [...PRESETS];
+  const isRecent = isOverview && period.preset !== null && period.preset !== readView().period;
+  const chosen = isRecent ? "" : period.preset;
   const toLink = ([key, {label}]) =>
-    createLink({period: key}, {ariaCurrent: key === period.preset}, label);
-  setChildren(byId("presets"), ...[...PRESETS].map(toLink));
-  byId("dates").classList.toggle("chosen", period.preset === null);
+    createLink({period: key}, {ariaCurrent: key === chosen}, label);
+  setChildren(byId("presets"), ...presets.map(toLink));
+  byId("dates").hidden = isRecent;
+  byId("dates").classList.toggle("chosen", chosen === null);
   if (byId("dates").matches(":focus-within")) return;
   byId("from").value = formatIsoDate(period.start);
   byId("to").value = formatIsoDate(period.end - 1);

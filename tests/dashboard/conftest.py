@@ -20,6 +20,7 @@ def page(browser, tmp_path):
 
     page = Page(browser, tmp_path)
     page.set_layout(1280, "light")
+    page.set_zone("UTC")
     downloads = {"behavior": "allow", "downloadPath": str(tmp_path)}
     browser.execute_cdp_cmd("Browser.setDownloadBehavior", downloads)
     yield page

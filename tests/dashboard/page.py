@@ -20,7 +20,7 @@ FIND_CLIPPED_TEXT = """
 return [...document.querySelectorAll("body *")].filter(element => {
   const {left, right} = element.getBoundingClientRect();
   const isOutside = left < 0 || right > document.documentElement.clientWidth;
-  const isCut = element.matches(".name, #total") && element.scrollWidth > element.clientWidth;
+  const isCut = element.matches(".name, .total") && element.scrollWidth > element.clientWidth;
   return element.checkVisibility() && (isOutside || isCut);
 }).map(element => element.outerHTML);
 """
@@ -39,7 +39,7 @@ class Page:
     def open_url(self, url):
         self.browser.get("about:blank")  # changing only the fragment would not reload
         self.browser.get(url)
-        wait_until(lambda: self.read_all("#total, #message, #sign-in"))
+        wait_until(lambda: self.read_all("#total, .tile, #message, #sign-in"))
 
     def find(self, selector):
         return wait_until(lambda: self.browser.find_elements(CSS, selector))[0]
@@ -58,6 +58,23 @@ class Page:
         """Return the ranked list as "NAME VALUE", from the top."""
         cells = self.read_all(".line .name, .line .value")
         return [" ".join(pair) for pair in zip(cells[::2], cells[1::2], strict=True)]
+
+    def read_tiles(self, field=".total"):
+        """Return the overview's tiles as "NAME TEXT", with the text of one of their fields."""
+        script = """return [...document.querySelectorAll("#overview:not([hidden]) .tile")]
+            .map(tile => ["h2", arguments[0]].map(part => tile.querySelector(part).innerText))
+            .map(texts => texts.join(" "))"""
+        return [" ".join(text.split()) for text in self.browser.execute_script(script, field)]
+
+    def wait_for_tiles(self, *tiles):
+        wait_until(lambda: self.read_tiles() == list(tiles))
+
+    def edit(self, button):
+        """Click one of the buttons that change the open counter, unfolding them if necessary."""
+        wait_until(lambda: self.read_all("summary, .actions"))
+        if not self.read_all(".actions"):
+            self.click("summary")
+        self.click(button)
 
     def read_bars(self, parent="#summary"):
         """Return the labels of a chart's bars, as its arrow keys reveal them."""
@@ -121,6 +138,9 @@ class Page:
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+
+    def set_zone(self, name):
+        self.browser.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": name})
 
     def check_layouts(self, axe_source):
         """Check for accessibility problems and clipped text, on a phone and on a desktop."""

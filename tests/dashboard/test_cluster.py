@@ -17,7 +17,7 @@ pytestmark = pytest.mark.heavy
 def test_page_follows_nodes_failing_one_by_one(page, start_process, axe):
     local = start_process("--peer-timeout", 1)
     victim, survivor = (start_process("--peers", local.client.address) for _ in range(2))
-    local.client.post("/increments", json={"orders": 1, "default": 1})
+    local.client.post("/increments", json={"orders": 2})
     page.open(local.client)
     page.wait_for("#health", "3 nodes up")
     assert page.read_all("#problem") == []
@@ -78,7 +78,7 @@ def test_banner_names_the_seed_that_the_node_waits_for(page, start_node):
 def test_old_numbers_are_marked_when_only_the_report_fails(page, node, axe):
     node.post("/increment")
     page.open(node)
-    with page.fail_requests("*/sum?*"):
+    with page.fail_requests("*/count/*"):
         page.wait_for("#stale", "out of date")
         assert page.read("#total") == "1"
         page.check_layouts(axe)
@@ -105,11 +105,19 @@ def test_requests_that_time_out_slow_down_the_polling(page, node):
 
 def test_doubted_clock_leaves_only_plain_counters_readable(page, node, monkeypatch):
     node.post("/increments", json={"visits@1d": 1, "orders": 5})
-    page.open(node, "window=1d")
+    page.open(node)
     monkeypatch.setattr(node.app.clock, "is_doubted", lambda: True)
-    page.wait_for("#message", "check NTP")
-    page.click("#kinds a", "Plain")
-    page.wait_for_total(5)
+    page.wait_for(".tile .notes", "check NTP")
+    assert page.read_tiles() == ["orders 5", "visits –"]
+
+
+def test_banner_warns_of_writes_that_were_rejected_at_a_limit(page, start_node, axe):
+    node = start_node(max_counters=1)
+    node.post("/increment/orders")
+    page.open(node)
+    assert node.post("/increment/visits").status_code == 507
+    page.wait_for("#problem", "not counted: this node has used all of --max-counters")
+    page.check_layouts(axe)
 
 
 def test_banner_reports_a_failing_disk(page, start_node, tmp_path):
@@ -127,7 +135,7 @@ def test_banner_reports_a_failing_disk(page, start_node, tmp_path):
 
 def test_hidden_tab_sends_no_requests(page, node):
     def list_request_counts():
-        return re.findall(r'.*="/(?:kinds|peers)".*', node.get("/metrics").text)
+        return re.findall(r'.*="/(?:segments|peers)".*', node.get("/metrics").text)
 
     page.open(node)
     dashboard = page.browser.current_window_handle

@@ -46,21 +46,26 @@ def sign_in(page, node, token, fragment=""):
 )
 def test_only_permitted_actions_are_offered(page, node, token, counter, buttons):
     sign_in(page, node, token, f"counter={counter}")
-    page.find("#rows .panel")
-    assert page.read_all(".actions button") == buttons
+    page.wait_for("#subject", "All")
     if buttons:
-        page.click("#rows .add")
-        page.wait_for_total(9)
+        page.click("summary")
+    assert page.read_all(".actions button") == buttons
+    assert bool(page.read_all("summary")) == bool(buttons)
+    if buttons:
+        page.click(".add")
+        page.wait_for_total(3)
 
 
 def test_limited_token_sees_and_downloads_its_prefix(page, node, tmp_path, axe):
     sign_in(page, node, "shop", "period=today")
+    page.wait_for_tiles("shop/ 3")
+    page.click(".tile h2 a")
     page.wait_for_total(3)
     assert page.read("#access") == "Limited to shop/"
     page.check_layouts(axe)
     page.click("#download")
     today = datetime.now(timezone.utc).date()
-    file = tmp_path / f"counters_{today}_{today}.csv"
+    file = tmp_path / f"shop_{today}_{today}.csv"
     assert wait_until(lambda: file.exists() and file.read_text()).splitlines() == [
         "name,start,count",
         f"shop/a@1d:400,{today}T00:00:00Z,2",
