@@ -7,6 +7,7 @@ chromedriver, and looks best with the Inter font.
 
 import contextlib
 import random
+import time
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
@@ -15,30 +16,42 @@ from tests.helpers import Client, run_node, start_browser, wait_until
 
 DAYS = 60
 LAUNCH_DAYS_AGO = 11
-LAUNCH_POST = "views/blog/announcing-offline-mode"
-DAILY_VIEWS = {
+DAILY_MEANS = {
+    "visitors": 3900,
+    "signups": 85,
     "views/home": 4200,
-    "views/docs/getting-started": 2600,
-    "views/pricing": 1700,
-    "views/docs/api/authentication": 1150,
-    "views/blog/how-we-cut-our-build-times": 760,
-    **{f"views/docs/guides/{number}": 600 // number for number in range(2, 80)},
+    **{f"views/docs/{number}": 2600 // number for number in range(1, 84)},
 }
+MONTHS = 12
+CUSTOMERS = 40
+LIVE_S = 120
 
 
 def send_traffic(node: Client) -> None:
-    """Count page views with quiet weekends and one popular post, and a few other things."""
+    """Count a site with quiet weekends and one launch, and its customers' usage."""
     noise = random.Random(1)
+    now = datetime.now(timezone.utc)
+
+    def count(at: datetime, means: dict[str, float]) -> None:
+        batch = {name: round(mean * noise.gauss(1, 0.1)) for name, mean in means.items()}
+        node.post(f"/increments?at={at.timestamp()}", json=batch).raise_for_status()
+
     for days_ago in range(DAYS):
-        day = datetime.now(timezone.utc).date() - timedelta(days=days_ago)
+        day = now - timedelta(days=days_ago)
         level = (0.6 if day.weekday() >= 5 else 1) * (1 - days_ago / 200)
-        views = {name: mean * level * noise.gauss(1, 0.1) for name, mean in DAILY_VIEWS.items()}
         if days_ago <= LAUNCH_DAYS_AGO:
-            views[LAUNCH_POST] = 300 + 12_000 * 0.6 ** (LAUNCH_DAYS_AGO - days_ago)
-        batch = {f"{name}@1d:400": round(count) for name, count in views.items()}
-        node.post(f"/increments?at={day}", json=batch).raise_for_status()
-    others = ["views/total", *(f"views/{section}@1h" for section in ("home", "docs", "blog"))]
-    node.post("/increments", json=dict.fromkeys(others, 1)).raise_for_status()
+            level += 0.6 ** (LAUNCH_DAYS_AGO - days_ago)
+        count(day, {f"{name}@1d": mean * level for name, mean in DAILY_MEANS.items()})
+
+    month = now
+    for months_ago in range(MONTHS):
+        count(month, {f"tokens/{n}@1mo": 52_000 * 0.9**months_ago for n in range(CUSTOMERS)})
+        month = month.replace(day=1) - timedelta(days=1)
+
+    for hours_ago in range(48):
+        means = {f"errors/{kind}@1h": noise.uniform(2, 20) for kind in ("timeout", "refused")}
+        count(now - timedelta(hours=hours_ago), means)
+    node.post("/increment/downloads?amount=48000").raise_for_status()
 
 
 def main() -> None:
@@ -50,9 +63,14 @@ def main() -> None:
         send_traffic(node)
 
         page = Page(stack.enter_context(start_browser()))
-        page.set_layout(1120, "light", height=864, scale=2)
-        page.open(node, "prefix=views/")
+        page.set_layout(1120, "light", height=700, scale=2)
+        page.set_zone("Europe/Berlin")
+        page.open(node)
         page.wait_for("#health", "3 nodes up")
+        ends_at = time.monotonic() + LIVE_S
+        while time.monotonic() < ends_at:  # fills the live chart of the plain counter
+            node.post("/increment/downloads")
+            time.sleep(random.expovariate(8))
         page.browser.save_screenshot(Path(__file__).with_name("dashboard.png"))
 
 
