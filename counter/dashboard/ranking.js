@@ -61,7 +61,10 @@ function createRow(name) {
 function fillRow(row, counter, {segment, opened, summary: {span}}) {
   const isIncomplete = span && span.currentAtNode - counter.keep > span.first;
   const badge = isIncomplete ? create("small", {}, "incomplete") : "";
-  setChildren(row.querySelector(".name"), ...createNameLinks(counter.base, segment), " ", badge);
+  const name = createNameLinks(counter.base, segment);
+  // The home page is called "views/" too, and must not look like the total.
+  if (counter.base === segment.name) name.push(" ", create("em", {}, "(this exact name)"));
+  setChildren(row.querySelector(".name"), ...name, " ", badge);
   const button = row.querySelector(".value");
   setChildren(button, formatCount(counter.value));
   button.ariaLabel = `${counter.base}: ${button.textContent}`;

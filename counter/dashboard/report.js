@@ -105,7 +105,7 @@ export async function loadReport(get, view, segment, now, history) {
     const span = new Span(summary.span.period, {...segment, keep: opened.keep}, now);
     const filter = {...segment.filter, prefix: opened.name};
     detail = span.isEmpty ? null : await loadWindowedReading(get, filter, span);
-    opened.value = detail?.total;
+    if (detail) opened.value = detail.total;
   }
   const readings = [[segment.key, summary]];
   addLiveCharts(history, detail ? [...readings, [opened.name, detail]] : readings, counters);

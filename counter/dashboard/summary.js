@@ -30,7 +30,7 @@ export function showTotal(element, total) {
 
 export function describeSize({adjective, counters}, size) {
   const noun = `${adjective} counter`;
-  if (counters === 1) return capitalize(noun);
+  if (counters === 1 && size <= 1) return capitalize(noun);
   return size === 0 ? `${capitalize(noun)}s` : `Sum of ${pluralize(size, noun)}`;
 }
 

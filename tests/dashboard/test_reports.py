@@ -162,6 +162,12 @@ def test_csv_is_never_that_of_the_previous_view(page, site):
 # Saying what a number covers.
 
 
+def test_home_page_is_told_apart_from_the_total(page, node):
+    node.post("/increments", json={"views/@1d": 2, "views/about@1d": 1})
+    page.open(node, "views/")
+    assert page.read_rows() == ["views/ (this exact name) 2", "views/about 1"]
+
+
 def test_period_is_widened_to_whole_windows(page, site):
     page.open(site, f"prefix=usage/&period={last_month()}..{last_month()}")
     page.wait_for_total(7000)
