@@ -5,36 +5,36 @@ import time
 from collections.abc import Callable, Sequence
 
 from counter import __version__
+from counter.addresses import join_address, resolve
 from counter.api.context import AppContext
-from counter.api.limits import LimitWarnings
-from counter.api.routes import Route, Router
-from counter.api.tokens import Tokens
-from counter.cluster.clocks import CheckedClock
-from counter.cluster.sync import SyncTable
+from counter.api.router import Route, Router
+from counter.config import Config
 from counter.crdt.identifiers import new_replica
+from counter.datafile.members import dump_members
+from counter.datafile.writer import DataWriter
 from counter.http.server import Server
-from counter.node.expiry import ExpirySweeper
-from counter.node.handoff import Handoff
-from counter.node.joining import JoinProgress
-from counter.node.leaving import Drain
-from counter.node.startup import Startup
-from counter.node.waiting import PeerWaits
-from counter.protocol.gateway import PeerGateway
-from counter.protocol.messages import Member, Piggyback
-from counter.protocol.rpc import Dispatcher, Handlers, Rejections, Rpc
-from counter.protocol.seeds import Seeds
-from counter.protocol.signing import Signer
-from counter.protocol.transport import Transport
-from counter.runtime import timing
-from counter.runtime.addresses import join_address, resolve
-from counter.runtime.config import Config
-from counter.runtime.credentials import Credentials
-from counter.runtime.pacing import Pacer
-from counter.runtime.prometheus import RequestMetrics
-from counter.runtime.waiters import Waiters
-from counter.storage.members import dump_members
-from counter.storage.writer import DataWriter
+from counter.lifecycle.handoff import Handoff
+from counter.lifecycle.joining import JoinProgress
+from counter.lifecycle.leaving import Drain
+from counter.lifecycle.startup import Startup
+from counter.membership.clocks import CheckedClock
+from counter.membership.seeds import Seeds
+from counter.monitoring.limit_warnings import LimitWarnings
+from counter.monitoring.prometheus import RequestMetrics
+from counter.reports.pacing import Pacer
+from counter.rpc.client import Dispatcher, Handlers, Rejections, Rpc
+from counter.rpc.gateway import PeerGateway
+from counter.rpc.messages import Member, Piggyback
+from counter.rpc.sessions import Transport
+from counter.rpc.signing import Signer
+from counter.security.credentials import Credentials
+from counter.security.tokens import Tokens
 from counter.store import CounterStore
+from counter.sync.expiry import ExpirySweeper
+from counter.sync.fresh_reads import PeerWaits
+from counter.sync.table import SyncTable
+from counter.threads import timing
+from counter.threads.waiters import Waiters
 from peers import Gossip, Listener, Peer, PeerTable
 from replication import Replicator
 

@@ -11,7 +11,7 @@ import pytest
 
 from counter.crdt.changes import Delta
 from counter.crdt.identifiers import parse_increment_id
-from counter.storage.datafile import lock_data_file
+from counter.datafile.database import lock_data_file
 from tests.helpers import DEADLINE_S, PROGRAM, get_problem, wait_until, write_private
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from counter.runtime.config import parse_arguments
+from counter.config import parse_arguments
 from tests.helpers import run_program, write_private
 
 PROJECT = Path(__file__).parents[1]

@@ -7,7 +7,7 @@ import pytest
 
 from counter.nesting import MAX_DEPTH, check_nesting
 from tests.helpers import PROGRAM
-from tests.protocol.test_gateway import PATH, sign
+from tests.rpc.test_gateway import PATH, sign
 
 WITH_SMALL_STACKS = (
     "import runpy, sys, threading; threading.stack_size(512 * 1024);"

@@ -15,11 +15,11 @@ first window of 1970, which is the same everywhere.
 import threading
 from collections.abc import Callable
 
+from counter.config import Config
 from counter.crdt.changes import Batch, VersionVector
 from counter.crdt.identifiers import IncrementId, Key, Replica
 from counter.crdt.state import State
 from counter.crdt.windows import is_windowed, resolve_name
-from counter.runtime.config import Config
 
 from .deduplication import Deduplicator
 from .limits import check_reset

@@ -2,8 +2,8 @@
 
 import pytest
 
-from counter.api.tokens import hash_text
 from counter.crdt.identifiers import Key
+from counter.security.tokens import hash_text
 from tests.helpers import HOUR, get_problem, wait_until, write_private
 
 SESSION_ID, HOME = "a" * 32, "11111111-0000-8000"

@@ -3,7 +3,7 @@
 import pytest
 
 from counter.api.parameters import parse_amount, parse_timeout
-from counter.http.protocol import HttpError
+from counter.http.messages import HttpError
 
 
 def parse(body="", **query):

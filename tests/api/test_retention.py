@@ -4,7 +4,7 @@ import pytest
 
 from counter.crdt.containers import Interval
 from counter.crdt.windows import DAY_S
-from counter.reports import Period, Report, describe_series
+from counter.reports.totals import Period, Report, describe_series
 from counter.store import CounterStore
 from counter.store.writes import WriteOptions
 from tests.helpers import send_changes, stored, wait_until

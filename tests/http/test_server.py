@@ -10,7 +10,7 @@ import pytest
 
 from counter.http import connections
 from counter.http.connections import ConnectionPhase
-from counter.http.protocol import HttpError, Response
+from counter.http.messages import HttpError, Response
 from counter.http.server import Server
 from tests.helpers import DEADLINE_S, wait_until
 

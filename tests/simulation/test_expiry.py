@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from counter.crdt.identifiers import Key
-from counter.protocol.messages import SyncStatus
+from counter.rpc.messages import SyncStatus
 from tests.helpers import send_changes
 
 TTL_S = 60

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import pytest
 
+from counter.config import Config
 from counter.crdt.identifiers import Key
-from counter.runtime.config import Config
 from tests.simulation.network import NO_FILE, DataFile, Network, Node, simulated_network
 
 MINUTE_S = 60
@@ -30,8 +30,8 @@ CONFIG = Config(
 )
 CONSTANTS = {
     "peers.RESOLVE_INTERVAL_S": 40 * MINUTE_S,
-    "counter.runtime.config.MAX_SEED_INTERVAL_S": 4 * MINUTE_S,
-    "counter.node.startup.POLL_S": 5.0,
+    "counter.config.MAX_SEED_INTERVAL_S": 4 * MINUTE_S,
+    "counter.lifecycle.startup.POLL_S": 5.0,
 }
 
 

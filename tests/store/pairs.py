@@ -1,8 +1,8 @@
 """Two stores whose replica ids are known, for tests in which the order of ids matters."""
 
+from counter.config import Config
 from counter.crdt.changes import Delta
 from counter.crdt.identifiers import Key
-from counter.runtime.config import Config
 from counter.store import CounterStore
 from tests.helpers import HOUR, send_changes
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from counter.config import Config
 from counter.crdt.containers import Interval
 from counter.crdt.errors import Reason
 from counter.crdt.identifiers import Key
-from counter.runtime.config import Config
 from counter.store import CounterStore
 from counter.store.limits import ITEMS_PER_LOCK
 from tests.helpers import HOUR, KEY, NOW, rejected, send_changes

@@ -1,7 +1,7 @@
 """The limits on counters, windows and tombstones."""
 
+from counter.config import Config
 from counter.crdt.errors import Reason
-from counter.runtime.config import Config
 from counter.store import CounterStore
 from tests.helpers import NOW, list_values, rejected, send_changes
 from tests.store.pairs import create_pair

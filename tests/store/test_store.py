@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from counter.crdt.identifiers import MAX_SEQUENCE
-from counter.storage.transfer import stored_values
+from counter.datafile.backups import stored_values
 from counter.store import CounterStore
 from tests.helpers import HOUR, NOW, dump, list_values, send_changes, stored
 from tests.store.pairs import FIRST_REPLICA, create_pair, make_empty_delta, sync

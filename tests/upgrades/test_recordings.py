@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from counter.protocol import messages
-from counter.protocol.codec import decode, encode
-from counter.protocol.signing import Signer, digest_body
-from counter.storage.transfer import run_transfer
+from counter.datafile.backups import run_transfer
+from counter.rpc import messages
+from counter.rpc.codec import decode, encode
+from counter.rpc.signing import Signer, digest_body
 from tests.helpers import wait_until, write_private
 
 FOLDER = Path(__file__).parent

@@ -1,0 +1,184 @@
+"""This machine's wall clock, checked against those of its peers.
+
+Windows and idempotency keys use the local clock, so nodes should run NTP. A node whose clock may
+be wrong rejects the requests that depend on it, and expires nothing.
+
+                 a majority of all members agrees, or nobody
+                 disagrees and the node has waited long enough
+    UNCHECKED ------------------------------------------> TRUSTED
+        |                                                  ^   |
+        | it is               a majority of all members    |   | it jumps, or most
+        | outvoted            agrees                       |   | active nodes disagree
+        +--------------> DOUBTED --------------------------+   |
+                            ^----------------------------------+
+"""
+
+import enum
+import logging
+import threading
+from dataclasses import dataclass
+from math import inf
+
+from counter.crdt.containers import Interval
+from counter.threads.timing import Clock
+from peers import Peer, PeerTable
+
+log = logging.getLogger("counter.clocks")
+
+MAX_SKEW_S = 30.0  # so two clocks that agree with a third differ by at most a minute
+LOGGED_SKEW_S = 5.0
+MAX_ROUND_TRIP_S = 10.0  # a reading is accurate to half its round trip
+PROBATION_S = 3600.0
+
+
+class ClockState(enum.Enum):
+    """What this node believes about its clock; see the diagram above."""
+
+    UNCHECKED = enum.auto()
+    TRUSTED = enum.auto()
+    DOUBTED = enum.auto()
+
+
+@dataclass(frozen=True)
+class Votes:
+    """How many clocks agree with this node's, including itself, and how many do not."""
+
+    in_favor: int = 1
+    against: int = 0
+    members: int = 1  # dead ones count: they may be the majority on the far side of a partition
+
+    @property
+    def is_majority(self) -> bool:
+        """Whether more than half of all members are in favor."""
+        return 2 * self.in_favor > self.members
+
+    @property
+    def is_outvoted(self) -> bool:
+        """Whether at least half of the clocks that the node has read are against."""
+        return self.against >= self.in_favor
+
+
+class CheckedClock:
+    """A wall clock that knows whether to trust itself. Thread-safe.
+
+    Every clock is stored as its offset from `monotonic`, which changes only if it is set.
+
+    Attributes:
+        wall: This machine's Unix time.
+        monotonic: A clock that cannot be set and keeps running during suspend.
+    """
+
+    def __init__(self, peers: PeerTable, wall: Clock, monotonic: Clock) -> None:
+        self.wall = wall
+        self.monotonic = monotonic
+        self._peers = peers
+        self._lock = threading.Lock()  # guards changes to the attributes below
+        self._state = ClockState.UNCHECKED
+        self._votes = Votes()
+        self._offset = wall() - monotonic()  # as of the start or the last jump
+        self._trusted_since = inf  # Unix time
+        self._peer_offsets: dict[str, float] = {}  # keyed by node id
+
+    def is_trusted(self) -> bool:
+        """Return whether windows and keys may use the clock now."""
+        return not self.is_doubted() and self._state is ClockState.TRUSTED
+
+    def is_unchecked(self) -> bool:
+        """Return whether the node is still waiting to compare clocks after its start."""
+        return self._state is ClockState.UNCHECKED
+
+    def is_doubted(self) -> bool:
+        """Return whether there is a reason to believe that the clock is wrong."""
+        return self._has_jumped() or self._state is ClockState.DOUBTED
+
+    def expirable(self) -> Interval | None:
+        """Return the Unix times whose deadlines may expire now, if any.
+
+        Expiry cannot be undone. For its first PROBATION_S, a clock therefore expires only the
+        deadlines that it has run through, and not those that it may have jumped over.
+        """
+        now = self.wall()
+        if not self.is_trusted():
+            return None
+        since = self._trusted_since
+        return Interval(after=since if now - since < PROBATION_S else -inf, until=now)
+
+    def skew(self, peer_id: str) -> float:
+        """Return how many seconds a peer's clock is ahead of ours, or 0 if unknown."""
+        offset = self.wall() - self.monotonic()
+        return self._peer_offsets.get(peer_id, offset) - offset
+
+    def record(self, peer: Peer, wall_time: float, asked_at: float | None) -> None:
+        """Record the Unix time in a peer's heartbeat.
+
+        `asked_at` is when we sent the request that it responds to. As in Cristian's algorithm,
+        the peer is assumed to have read its clock halfway through. A request may have been under
+        way for any length of time, so its reading counts only if we cannot ask for another.
+        """
+        now = self.monotonic()
+        if asked_at is None and not peer.is_reachable:
+            asked_at = now
+        if asked_at is None or now - asked_at > MAX_ROUND_TRIP_S:
+            return
+        previous_skew = self.skew(peer.id)
+        with self._lock:
+            self._peer_offsets[peer.id] = wall_time - (asked_at + now) / 2
+        if abs(self.skew(peer.id) - previous_skew) > LOGGED_SKEW_S:
+            log.info("peer clock changed: addr=%s skew_s=%.1f", peer.address, self.skew(peer.id))
+        self.check()
+
+    def check(self) -> None:
+        """Compare the clocks. Call this periodically."""
+        with self._lock:
+            previous = self._state
+            if self._has_jumped():
+                if self._state is ClockState.TRUSTED:
+                    self._state = ClockState.DOUBTED
+                self._offset = self.wall() - self.monotonic()
+            votes = self._votes = self._count_votes()
+            match self._state:
+                case ClockState.UNCHECKED if votes.is_outvoted:
+                    self._state = ClockState.DOUBTED
+                # In a tie, the suspect is the clock that has jumped or has just started.
+                case ClockState.TRUSTED if votes.against > votes.in_favor:
+                    self._state = ClockState.DOUBTED
+                case ClockState.DOUBTED if votes.is_majority:
+                    self._trust()
+            state = self._state
+        if state is ClockState.DOUBTED and previous is not state:
+            log.warning("this clock has jumped or differs from the peers'; check NTP")
+        elif state is ClockState.TRUSTED and previous is ClockState.DOUBTED:
+            log.info("this clock agrees with the cluster again")
+
+    def check_at_startup(self, *, stop_waiting: bool) -> None:
+        """Decide whether to trust the clock for the first time.
+
+        Call this only once the node knows its cluster. Two nodes that restart together with the
+        same wrong clock would otherwise take themselves for all of it.
+
+        Args:
+            stop_waiting: Trust a clock that no other contradicts, even without a majority, so
+                that a node with few peers left stays writable.
+        """
+        self.check()
+        with self._lock:
+            votes = self._votes
+            has_support = votes.in_favor > 1
+            is_confirmed = has_support and votes.is_majority
+            # While any peer is active, wait until at least one clock has been read.
+            is_uncontested = not votes.against and (has_support or not self._peers.active())
+            if self.is_unchecked() and (is_confirmed or (stop_waiting and is_uncontested)):
+                self._trust()
+
+    def _trust(self) -> None:
+        self._trusted_since = self.wall()
+        self._state = ClockState.TRUSTED
+
+    def _count_votes(self) -> Votes:
+        for peer_id in self._peer_offsets.keys() - {peer.id for peer in self._peers.active()}:
+            del self._peer_offsets[peer_id]
+        against = sum(abs(self.skew(peer_id)) > MAX_SKEW_S for peer_id in self._peer_offsets)
+        return Votes(1 + len(self._peer_offsets) - against, against, 1 + len(self._peers.known()))
+
+    def _has_jumped(self) -> bool:
+        return abs(self.wall() - self.monotonic() - self._offset) > MAX_SKEW_S

@@ -1,1 +1,0 @@
-"""Process-level services: options, logging, signals, credentials and threads."""
