@@ -22,7 +22,8 @@ from counter.datafile.database import (
     explain_errors,
     lock_data_file,
 )
-from counter.datafile.members import load_members
+from counter.datafile.members import dump_members, load_members
+from counter.membership.table import PeerTable
 from counter.rpc.messages import Member
 from counter.store import CounterStore
 from counter.threads.waiters import Waiters
@@ -128,6 +129,10 @@ class DataWriter:
         counters = sum(1 for _ in self._store.copy_counters())  # sizes() omits idle series
         message = f"data file {event}: file=%s counters=%d windows=%d"
         log.info(message, self._config.data, counters, self._store.sizes()["windows"])
+
+    def save_members(self, peers: PeerTable) -> None:
+        """Have the next transaction save the member list, if it has changed."""
+        self.set_metadata(dump_members(peers, self._config.peer_timeout, time.time()))
 
     def set_metadata(self, metadata: dict[str, Any]) -> None:
         """Have the next transaction save a JSON object, which the caller must not mutate."""

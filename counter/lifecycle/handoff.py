@@ -8,30 +8,28 @@ is merely retired.
 import contextlib
 from collections.abc import Iterable
 
-from urllib3 import Retry
-
-from counter.rpc.client import Rpc
+from counter.rpc.client import PeerClient
 from counter.rpc.errors import PeerError
 from counter.rpc.messages import ADOPT, HANDOFF, Empty, SpareReplicas
-from counter.rpc.sessions import RetryPolicy
+from counter.rpc.sessions import never_retry
 from counter.store import CounterStore
-from peers import Peer
+from counter.membership.table import Peer
 
-ONE_ATTEMPT = RetryPolicy(Retry(total=0), timeout_s=1.0)
+ONE_ATTEMPT = never_retry(timeout_s=1.0)
 
 
 class Handoff:
     """Both ends of /internal/handoff and /internal/adopt. Thread-safe."""
 
-    def __init__(self, store: CounterStore, rpc: Rpc) -> None:
+    def __init__(self, store: CounterStore, client: PeerClient) -> None:
         self._store = store
-        self._rpc = rpc
+        self._client = client
 
     def give_replicas(self, peer: Peer) -> None:
         """Give all of this node's replicas to a peer. The store must have been stopped."""
         spares = SpareReplicas(self._store.ownership.release())
         with contextlib.suppress(PeerError):
-            self._rpc.call(peer.target, HANDOFF, spares, ONE_ATTEMPT)
+            self._client.call(peer.target, HANDOFF, spares, ONE_ATTEMPT)
 
     def handle_handoff(self, spares: SpareReplicas, _sender_id: str) -> Empty:
         """Keep a stopping node's replicas for new nodes: POST /internal/handoff."""
@@ -44,7 +42,7 @@ class Handoff:
             if self._store.ownership.has_replica():
                 return
             with contextlib.suppress(PeerError):
-                spares = self._rpc.call(peer.target, ADOPT, Empty(), ONE_ATTEMPT)
+                spares = self._client.call(peer.target, ADOPT, Empty(), ONE_ATTEMPT)
                 self._store.ownership.adopt(spares.last_sequences)
 
     def handle_adopt(self, _request: Empty, _sender_id: str) -> SpareReplicas:

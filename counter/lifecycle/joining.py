@@ -1,10 +1,15 @@
 """Deciding that a new node has caught up, and may serve its counts.
 
-A node needs everything that its reachable peers had when it met them. That is enough if one of
-them is a *source*, a node that had caught up itself. Without a source, the whole cluster may be
-starting, or the node with the counts may just be slow. The node then also waits for all other
-members, for the seeds that they are still seeking, and for the discovery period, in which any
-node that has it as a seed will find it.
+Node C starts and meets B, whose version vector is {A: 7, B: 2}. That vector is C's *goal* for B.
+If B had already caught up, it is a *source*, and C is done once it has reached its goal for each
+reachable peer.
+
+Without a source, C cannot tell whether the whole cluster is starting, or whether the one node that
+has the counts is just slow. So it also waits, for at most --join-timeout:
+
+- for every member that it has heard of,
+- for the seeds that it or those members are still seeking, and
+- for the *discovery period*, in which any node that has C as a seed will find it.
 """
 
 import logging
@@ -12,12 +17,13 @@ from dataclasses import dataclass, field
 
 from counter.config import Config
 from counter.membership.seeds import Seeds
-from counter.rpc.client import Rejections, Target
+from counter.rpc.client import Target
+from counter.rpc.health import Rejections
 from counter.rpc.messages import SyncStatus
 from counter.store import CounterStore
 from counter.sync.table import UNKNOWN, SyncTable
 from counter.sync.vectors import covers
-from peers import Peer, PeerTable
+from counter.membership.table import Peer, PeerTable
 
 log = logging.getLogger("counter.joining")
 

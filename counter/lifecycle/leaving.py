@@ -1,4 +1,10 @@
-"""Graceful shutdown: getting this node's counts to a peer before it exits."""
+"""Graceful shutdown: getting this node's counts to a peer before it exits.
+
+    1. The node stops counting, and wakes the requests that are waiting for something.
+    2. It sends heartbeats, which make its peers pull, until one of them has all of its counts.
+    3. It gives its replica to that peer, its *successor*; see handoff.py.
+    4. It tells its peers that it has left, so that they do not wait for it to come back.
+"""
 
 import logging
 from dataclasses import dataclass
@@ -9,7 +15,10 @@ from counter.lifecycle.handoff import Handoff
 from counter.sync.table import SyncTable
 from counter.sync.vectors import count_missing, covers
 from counter.threads import timing
-from peers import Gossip, Peer, PeerTable
+from counter.lifecycle.gossiper import Gossiper
+from counter.membership.table import Peer, PeerTable
+from counter.store import CounterStore
+from counter.threads.waiters import Waiters
 
 log = logging.getLogger("counter.leaving")
 
@@ -22,18 +31,24 @@ class Drain:
     """The steps of a graceful shutdown."""
 
     config: Config
+    store: CounterStore
     peers: PeerTable
     sync: SyncTable
-    gossip: Gossip
+    gossip: Gossiper
     handoff: Handoff
+    waiters: Waiters
 
-    def run(self, counts: VersionVector) -> int:
-        """Get the increments in `counts` to a peer, and leave the cluster.
+    def run(self) -> int:
+        """Stop counting, get this node's increments to a peer, and leave the cluster.
 
         Returns:
             The number of increments that no peer has acknowledged. If there are any, this node
             leaves silently. Its peers then list it as dead, so fresh reads know what is missing.
         """
+        self.sync.is_stopping = True
+        self.waiters.close()
+        self.store.stop()
+        counts = self.store.vector()
         successor = self._find_successor(counts)
         if successor:
             self.handoff.give_replicas(successor)
@@ -47,6 +62,13 @@ class Drain:
             )
         self.gossip.leave(min(PATIENCE_S, self.config.drain_timeout))
         return 0
+
+    def log_unreplicated(self, count: int, *, is_in_data_file: bool) -> None:
+        """Say what has become of the increments that run() could not get to a peer."""
+        if count and not is_in_data_file:
+            log.warning("stopping with increments that no other node has: count=%d", count)
+        elif count and self.peers.known():
+            log.info("some increments exist only in the data file: count=%d", count)
 
     def _find_successor(self, counts: VersionVector) -> Peer | None:
         """Send heartbeats, which make the peers pull, until one confirms that it has all counts.

@@ -9,7 +9,8 @@ from counter.membership.clocks import CheckedClock
 from counter.sync.table import SyncTable
 from counter.threads import timing
 from counter.threads.waiters import Waiters
-from peers import Gossip, PeerTable
+from counter.lifecycle.gossiper import Gossiper
+from counter.membership.table import PeerTable
 
 log = logging.getLogger("counter.server")
 
@@ -32,7 +33,7 @@ class Startup:
         clock: CheckedClock,
         peers: PeerTable,
         sync: SyncTable,
-        gossip: Gossip,
+        gossip: Gossiper,
         handoff: Handoff,
         waiters: Waiters,
     ) -> None:

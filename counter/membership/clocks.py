@@ -21,7 +21,7 @@ from math import inf
 
 from counter.crdt.containers import Interval
 from counter.threads.timing import Clock
-from peers import Peer, PeerTable
+from counter.membership.table import Peer, PeerTable
 
 log = logging.getLogger("counter.clocks")
 
@@ -108,17 +108,13 @@ class CheckedClock:
         offset = self.wall() - self.monotonic()
         return self._peer_offsets.get(peer_id, offset) - offset
 
-    def record(self, peer: Peer, wall_time: float, asked_at: float | None) -> None:
-        """Record the Unix time in a peer's heartbeat.
+    def record(self, peer: Peer, wall_time: float, asked_at: float) -> None:
+        """Record the Unix time that a peer has sent in response to our request at `asked_at`.
 
-        `asked_at` is when we sent the request that it responds to. As in Cristian's algorithm,
-        the peer is assumed to have read its clock halfway through. A request may have been under
-        way for any length of time, so its reading counts only if we cannot ask for another.
+        As in Cristian's algorithm, the peer is assumed to have read its clock halfway through.
         """
         now = self.monotonic()
-        if asked_at is None and not peer.is_reachable:
-            asked_at = now
-        if asked_at is None or now - asked_at > MAX_ROUND_TRIP_S:
+        if now - asked_at > MAX_ROUND_TRIP_S:
             return
         previous_skew = self.skew(peer.id)
         with self._lock:

@@ -5,12 +5,12 @@ import time
 
 from counter.config import Config
 from counter.http.messages import HttpError, RequestHead, Response
-from counter.http.server import RequestHandler
-from counter.rpc.client import Dispatcher, Rejections
+from counter.http.handler import RequestHandler
+from counter.rpc.dispatcher import Dispatcher
+from counter.rpc.health import Rejections, Traffic
 from counter.rpc.codec import decode, encode
 from counter.rpc.errors import PeerRejected
 from counter.rpc.messages import MAX_MESSAGE_BYTES
-from counter.rpc.sessions import Traffic
 from counter.rpc.signing import (
     DIGEST_HEADER,
     SIGNATURE_HEADER,

@@ -13,7 +13,7 @@ from counter.membership.clocks import CheckedClock
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.sync.vectors import covers, intersect
-from peers import PeerTable
+from counter.membership.table import PeerTable
 
 log = logging.getLogger("counter.expiry")
 
@@ -29,7 +29,9 @@ class ExpirySweeper:
     _goals: dict[str, VersionVector] = field(default_factory=dict)  # keyed by peer id
 
     def sweep(self) -> None:
-        """Remove what has expired. Call this periodically, once the node has caught up."""
+        """Remove what has expired. Call this periodically."""
+        if not self.sync.has_caught_up:
+            return
         stable = self._advance()
         self.store.resets.mark_stable(stable)
         if deadlines := self.clock.expirable():

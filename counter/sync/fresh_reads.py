@@ -1,18 +1,19 @@
-"""Waiting for peers on behalf of a client: ?acks=N and ?fresh=true."""
+"""Catching up with every peer before a read: ?fresh=true.
 
-import heapq
+The node sends each peer a heartbeat. The responses show their version vectors, and a vector that
+is ahead starts a pull. The read goes ahead once this node has everything in those vectors.
+"""
+
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from counter.crdt.identifiers import IncrementId, Replica
 from counter.membership.seeds import Seeds
+from counter.membership.table import Peer, PeerTable
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
-from counter.sync.vectors import count_missing, covers
+from counter.sync.vectors import covers
 from counter.threads import timing
 from counter.threads.waiters import Waiters
-from peers import Gossip, Peer, PeerTable
-from replication import Replicator
 
 
 @dataclass(frozen=True)
@@ -25,49 +26,15 @@ class Freshness:
 
 
 @dataclass(frozen=True)
-class PeerWaits:
-    """Blocks request threads until peers have caught up, or this node has. Thread-safe."""
+class FreshReads:
+    """Blocks a request's thread until this node has caught up with its peers. Thread-safe."""
 
     store: CounterStore
     peers: PeerTable
     seeds: Seeds
     sync: SyncTable
-    gossip: Gossip
-    replicator: Replicator
     waiters: Waiters
-
-    def wait_for_acks(self, increment_id: IncrementId, nodes: int, timeout_s: float) -> int:
-        """Wait until `nodes` nodes, including this one, have an increment. Return how many do."""
-        if self._count_acks(increment_id) < nodes:
-            replica, _ = increment_id
-            if replica in self.store.own_vector():
-                self.replicator.push_now(self._furthest_ahead(replica, count=nodes - 1))
-            else:  # the client has retried a request that another node counted
-                self.gossip.send_heartbeats(self.peers.active())
-            self.waiters.wait(lambda: self._count_acks(increment_id) >= nodes, timeout_s)
-        return self._count_acks(increment_id)
-
-    def _furthest_ahead(self, replica: Replica, count: int) -> list[Peer]:
-        """Return the peers that have the most of a replica. One that hangs soon falls behind."""
-
-        def acked(peer: Peer) -> int:
-            return self.sync.status_of(peer.id).vector.get(replica, 0)
-
-        return heapq.nlargest(count, self.peers.reachable(), key=acked)
-
-    def _count_acks(self, increment_id: IncrementId) -> int:
-        replica, sequence = increment_id
-        addresses = set()  # not ids, because a crashed peer can be listed beside its successor
-        for peer in self.peers.active():
-            status = self.sync.status_of(peer.id)
-            # A stopping peer hands over only what it had when it began to stop.
-            if status.vector.get(replica, 0) >= sequence and not status.is_stopping:
-                addresses.add(peer.target.address)
-        return 1 + len(addresses)
-
-    def count_unacked(self, peer_id: str) -> int:
-        """Return how many of this node's own increments a peer has not acknowledged."""
-        return count_missing(self.store.own_vector(), [self.sync.status_of(peer_id).vector])
+    send_heartbeats: Callable[[Iterable[Peer]], None]
 
     def catch_up(self, timeout_s: float, *, ignore_dead: bool) -> Freshness:
         """Wait until this node has every increment that any peer has applied so far.
@@ -94,7 +61,7 @@ class PeerWaits:
         def has_responded(peer_id: str) -> bool:
             return self.sync.progress(peer_id).acked_beat > last_beat
 
-        self.gossip.send_heartbeats(self.peers.active())
+        self.send_heartbeats(self.peers.active())
         wait_for_all(has_responded)
         goals = {each: self.sync.status_of(each).vector for each in filter(has_responded, asked)}
 

@@ -1,13 +1,13 @@
-"""Spacing out pushes and pulls. Neither pacer has a lock: a race only causes an extra message."""
+"""Spacing out pushes and pulls. Neither pacer has a lock: a race only changes a pause."""
 
-from collections.abc import Callable
+import threading
 from math import inf
 
+from counter.membership.table import PeerTable
 from counter.threads import timing
-from counter.threads.workers import WorkerPool
 
-DELAY_PER_WRITE_S = 0.002
-MAX_DELAY_PER_PEER_S = 0.025
+PAUSE_PER_WRITE_S = 0.002
+MAX_PAUSE_PER_PEER_S = 0.025
 HOLD_BACK_S = 0.025
 PULL_STALL_S = 1.0
 
@@ -15,42 +15,41 @@ PULL_STALL_S = 1.0
 class PushPacer:
     """Pauses after each round of pushes, in proportion to the number of writes that it carried.
 
-    A push costs as much CPU time as about twenty client writes. A busy node therefore collects
-    writes for a moment, while an occasional write is pushed immediately.
-
-    Args:
-        push_to_all: Starts a round of pushes, and returns the number of peers.
+    A push costs as much CPU time as about twenty client writes. So an occasional write is pushed
+    immediately, but a busy node with two peers collects writes for up to 50 ms.
     """
 
-    def __init__(self, push_to_all: Callable[[], int]) -> None:
-        self._push_to_all = push_to_all
-        self.timer = WorkerPool("push-timer", 1, lambda _: self._start_round())
+    def __init__(self, peers: PeerTable) -> None:
+        self._peers = peers
+        self._has_writes = threading.Event()
+        self._stopped = threading.Event()
         self._writes = 0  # since the last round
         self._pause_ends_at = -inf
-        self._is_waiting = False  # whether the timer will start a round, which carries any write
 
     def record_write(self) -> None:
-        """Start a round of pushes now, or once the pause is over."""
+        """Ask for a round of pushes. Call this after the write is in the store."""
         self._writes += 1
-        if self._is_waiting:
-            return
-        remaining_s = self._pause_ends_at - timing.monotonic()
-        if remaining_s > 0:
-            self._is_waiting = True
-            self.timer.submit("round", remaining_s)
-        else:
-            self._start_round()
+        if not self._has_writes.is_set():  # unlike set(), this takes no lock
+            self._has_writes.set()
+
+    def wait_for_writes(self) -> bool:
+        """Block until it is time for the next round. Return False once stop() has been called."""
+        self._has_writes.wait()
+        self._stopped.wait(max(0.0, self._pause_ends_at - timing.monotonic()))
+        self._has_writes.clear()
+        writes, self._writes = self._writes, 0
+        max_pause_s = MAX_PAUSE_PER_PEER_S * max(1, len(self._peers.reachable()))
+        self._pause_ends_at = timing.monotonic() + min(PAUSE_PER_WRITE_S * writes, max_pause_s)
+        return not self._stopped.is_set()
 
     def hold_back(self) -> None:
         """Start no new round for a moment, which leaves room for pushes that clients wait for."""
         self._pause_ends_at = max(self._pause_ends_at, timing.monotonic() + HOLD_BACK_S)
 
-    def _start_round(self) -> None:
-        self._is_waiting = False
-        writes, self._writes = self._writes, 0
-        peer_count = self._push_to_all()
-        pause_s = min(DELAY_PER_WRITE_S * writes, MAX_DELAY_PER_PEER_S * max(1, peer_count))
-        self._pause_ends_at = timing.monotonic() + pause_s
+    def stop(self) -> None:
+        """Make wait_for_writes() return False."""
+        self._stopped.set()
+        self._has_writes.set()
 
 
 class PullPacer:

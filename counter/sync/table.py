@@ -11,11 +11,11 @@ from math import inf
 
 from counter.rpc.messages import Page, SyncStatus
 from counter.store import CounterStore
-from counter.sync.vectors import covers, union
+from counter.sync.vectors import count_missing, covers, union
 from counter.system.process import Cloned
 from counter.threads import timing
 from counter.threads.waiters import Waiters
-from peers import PeerTable
+from counter.membership.table import PeerTable
 
 UNKNOWN = SyncStatus(vector={})  # the status of a peer that has not sent one yet
 
@@ -120,6 +120,10 @@ class SyncTable:
         """Return whether a peer has increments, or may have cancellations, that we lack."""
         ours, theirs = self.own_status(peer_id), self.status_of(peer_id)
         return not covers(ours.vector, theirs.vector) or ours.log_digest != theirs.log_digest
+
+    def count_unacked(self, peer_id: str) -> int:
+        """Return how many of this node's own increments a peer has not acknowledged."""
+        return count_missing(self._store.own_vector(), [self.status_of(peer_id).vector])
 
     def sweep(self) -> None:
         """Forget the nodes that are no longer in the peer table. Call this periodically."""

@@ -22,27 +22,21 @@ class WorkerPool:
 
     Args:
         name: The prefix of the thread names.
-        size: The number of threads.
+        size: The maximum number of threads. Each starts when it is first needed.
         task: May block, and may submit its own key again.
     """
 
     def __init__(self, name: str, size: int, task: Callable[[str], None]) -> None:
+        self._name = name
+        self._size = size
         self._task = task
-        self._threads = [
-            threading.Thread(target=self._work, name=f"{name}-{number}", daemon=True)
-            for number in range(size)
-        ]
         lock = threading.Lock()  # guards the attributes below
         self._has_work = threading.Condition(lock)
         self._task_done = threading.Condition(lock)
-        self._due_at: dict[str, float] = {}
+        self._threads: list[threading.Thread] = []
+        self._due_at: dict[str, float] = {}  # the waiting keys, with their monotonic times
         self._running: set[str] = set()
         self._is_stopped = False
-
-    def start(self) -> None:
-        """Start the threads."""
-        for thread in self._threads:
-            thread.start()
 
     def submit(self, key: str, delay_s: float = 0.0) -> None:
         """Run the task for a key after a delay, or sooner if it is already due sooner."""
@@ -52,6 +46,25 @@ class WorkerPool:
                 self._due_at[key] = due_at
                 if key not in self._running:  # otherwise its worker will pick it up
                     self._has_work.notify()
+            thread = self._add_thread_if_needed()
+        if thread:
+            self._start(thread)
+
+    def _add_thread_if_needed(self) -> threading.Thread | None:
+        """Return a new thread if there are more keys than threads. The caller holds the lock."""
+        count = len(self._threads)
+        if self._is_stopped or count >= min(self._size, len(self._running.union(self._due_at))):
+            return None
+        thread = threading.Thread(target=self._work, name=f"{self._name}-{count}", daemon=True)
+        self._threads.append(thread)
+        return thread
+
+    def _start(self, thread: threading.Thread) -> None:
+        try:
+            thread.start()
+        except RuntimeError:  # the process is out of threads, so the next submit() tries again
+            with self._has_work:
+                self._threads.remove(thread)
 
     def wait_until_idle(self, timeout_s: float) -> None:
         """Wait until the tasks that are running or due now have finished, or until a timeout."""
@@ -68,9 +81,10 @@ class WorkerPool:
         with self._has_work:
             self._is_stopped = True
             self._has_work.notify_all()
+            threads = self._threads.copy()
         deadline = timing.monotonic() + JOIN_TIMEOUT_S
-        for thread in self._threads:
-            if thread.is_alive():  # the pool may never have been started
+        for thread in threads:
+            if thread.is_alive():  # it may not have been started yet
                 thread.join(max(0.0, deadline - timing.monotonic()))
 
     def _work(self) -> None:

@@ -1,0 +1,16 @@
+"""What starting and stopping ask of peers.py, which this package must not import."""
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from counter.membership.table import Peer
+
+
+class Gossiper(Protocol):
+    """The methods of `Gossip` in peers.py that are used here. They are documented there."""
+
+    def send_heartbeats(self, peers: Iterable[Peer]) -> None: ...
+    def reconnect_to_a_seed(self) -> None: ...
+    def is_seeking(self) -> bool: ...
+    def find_missing_peers(self, timeout_s: float) -> None: ...
+    def leave(self, timeout_s: float) -> None: ...
