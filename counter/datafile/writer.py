@@ -23,6 +23,7 @@ from counter.datafile.database import (
     lock_data_file,
 )
 from counter.datafile.members import dump_members, load_members
+from counter.membership.outdated import restore_members
 from counter.membership.table import PeerTable
 from counter.rpc.messages import Member
 from counter.store import CounterStore
@@ -70,6 +71,7 @@ class DataWriter:
         self._store = store
         self._waiters = waiters
         self._thread = threading.Thread(target=self._run, name="data-writer", daemon=True)
+        self._peers: PeerTable | None = None
         self._is_stopping = False
         self._dirty = threading.Event()  # set when there are unsaved changes
         self._urgent = threading.Event()  # set when a thread is waiting for the next commit
@@ -115,6 +117,7 @@ class DataWriter:
 
     def stop(self, timeout_s: float) -> bool:
         """Save the remaining changes and close the file. Return whether it is up to date."""
+        self.save_members()
         self._is_stopping = True
         self._dirty.set()
         self._urgent.set()
@@ -130,9 +133,16 @@ class DataWriter:
         message = f"data file {event}: file=%s counters=%d windows=%d"
         log.info(message, self._config.data, counters, self._store.sizes()["windows"])
 
-    def save_members(self, peers: PeerTable) -> None:
-        """Have the next transaction save the member list, if it has changed."""
-        self.set_metadata(dump_members(peers, self._config.peer_timeout, time.time()))
+    def track_members(self, peers: PeerTable) -> None:
+        """Add the saved members to a peer table, and save that table from now on."""
+        restore_members(peers, self.loaded_members)
+        self._peers = peers
+        self.save_members()
+
+    def save_members(self) -> None:
+        """Have the member list saved if it has changed. Call this periodically."""
+        if self._peers:
+            self.set_metadata(dump_members(self._peers, self._config.peer_timeout, time.time()))
 
     def set_metadata(self, metadata: dict[str, Any]) -> None:
         """Have the next transaction save a JSON object, which the caller must not mutate."""

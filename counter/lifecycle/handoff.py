@@ -8,12 +8,12 @@ is merely retired.
 import contextlib
 from collections.abc import Iterable
 
+from counter.membership.table import Peer
 from counter.rpc.client import PeerClient
 from counter.rpc.errors import PeerError
 from counter.rpc.messages import ADOPT, HANDOFF, Empty, SpareReplicas
 from counter.rpc.sessions import never_retry
 from counter.store import CounterStore
-from counter.membership.table import Peer
 
 ONE_ATTEMPT = never_retry(timeout_s=1.0)
 

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field
 
 from counter.config import Config
 from counter.membership.seeds import Seeds
+from counter.membership.table import Peer, PeerTable
 from counter.rpc.client import Target
 from counter.rpc.health import Rejections
 from counter.rpc.messages import SyncStatus
 from counter.store import CounterStore
 from counter.sync.table import UNKNOWN, SyncTable
 from counter.sync.vectors import covers
-from counter.membership.table import Peer, PeerTable
 
 log = logging.getLogger("counter.joining")
 

@@ -1,9 +1,9 @@
 """Graceful shutdown: getting this node's counts to a peer before it exits.
 
-    1. The node stops counting, and wakes the requests that are waiting for something.
-    2. It sends heartbeats, which make its peers pull, until one of them has all of its counts.
-    3. It gives its replica to that peer, its *successor*; see handoff.py.
-    4. It tells its peers that it has left, so that they do not wait for it to come back.
+1. The node stops counting, and wakes the requests that are waiting for something.
+2. It sends heartbeats, which make its peers pull, until one of them has all of its counts.
+3. It gives its replica to that peer, its *successor*; see handoff.py.
+4. It tells its peers that it has left, so that they do not wait for it to come back.
 """
 
 import logging
@@ -11,13 +11,13 @@ from dataclasses import dataclass
 
 from counter.config import Config
 from counter.crdt.changes import VersionVector
+from counter.lifecycle.gossiper import Gossiper
 from counter.lifecycle.handoff import Handoff
+from counter.membership.table import Peer, PeerTable
+from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.sync.vectors import count_missing, covers
 from counter.threads import timing
-from counter.lifecycle.gossiper import Gossiper
-from counter.membership.table import Peer, PeerTable
-from counter.store import CounterStore
 from counter.threads.waiters import Waiters
 
 log = logging.getLogger("counter.leaving")

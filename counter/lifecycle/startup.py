@@ -3,14 +3,14 @@
 import logging
 import threading
 
+from counter.lifecycle.gossiper import Gossiper
 from counter.lifecycle.handoff import Handoff
 from counter.lifecycle.joining import JoinProgress
 from counter.membership.clocks import CheckedClock
+from counter.membership.table import PeerTable
 from counter.sync.table import SyncTable
 from counter.threads import timing
 from counter.threads.waiters import Waiters
-from counter.lifecycle.gossiper import Gossiper
-from counter.membership.table import PeerTable
 
 log = logging.getLogger("counter.server")
 

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from math import inf
 
 from counter.crdt.containers import Interval
-from counter.threads.timing import Clock
 from counter.membership.table import Peer, PeerTable
+from counter.threads.timing import Clock
 
 log = logging.getLogger("counter.clocks")
 

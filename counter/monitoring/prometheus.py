@@ -3,7 +3,7 @@
 import threading
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import accumulate
 
@@ -57,10 +57,13 @@ class _RouteStats:
 class RequestMetrics:
     """Request counts and latency histograms by route. Thread-safe."""
 
-    def __init__(self, routes: Iterable[str] = ()) -> None:
+    def __init__(self) -> None:
         self._lock = threading.Lock()  # guards _routes and its values
         self._routes = defaultdict[str, _RouteStats](_RouteStats)
-        for route in routes:
+
+    def add_route(self, route: str) -> None:
+        """Export a route's error counts from now on, even while they are 0."""
+        with self._lock:
             self._routes[route].by_status.update(dict.fromkeys(ALERT_STATUSES, 0))
 
     def observe(self, route: str, status: int, duration_s: float) -> None:

@@ -4,12 +4,12 @@ import logging
 import time
 
 from counter.config import Config
-from counter.http.messages import HttpError, RequestHead, Response
 from counter.http.handler import RequestHandler
-from counter.rpc.dispatcher import Dispatcher
-from counter.rpc.health import Rejections, Traffic
+from counter.http.messages import HttpError, RequestHead, Response
 from counter.rpc.codec import decode, encode
+from counter.rpc.dispatcher import Dispatcher
 from counter.rpc.errors import PeerRejected
+from counter.rpc.health import Rejections, Traffic
 from counter.rpc.messages import MAX_MESSAGE_BYTES
 from counter.rpc.signing import (
     DIGEST_HEADER,

@@ -51,5 +51,3 @@ class Rejections:
         """Return the reason for the latest rejection, unless that is older than `within_s`."""
         rejected_at, reason = self._latest
         return reason if timing.monotonic() - rejected_at < within_s else None
-
-

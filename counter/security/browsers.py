@@ -32,6 +32,20 @@ LOOPBACK_ALIASES = {  # from the default /etc/hosts of common distributions
 }
 
 
+class BrowserPolicy:
+    """The host names and origins that a node bound to `listen_ip` accepts. Thread-safe."""
+
+    def __init__(self, config: Config, listen_ip: str) -> None:
+        self._host_names = list_host_names(config, listen_ip)
+        self._origins = config.cors_origin
+
+    def check(self, head: RequestHead) -> Headers:
+        """Return the CORS headers for a request's response, or raise HttpError to reject it."""
+        check_host(head.headers.get("host", ""), self._host_names)
+        is_from_browser = "origin" in head.headers or "sec-fetch-site" in head.headers
+        return check_origin(head, self._origins) if is_from_browser else ()
+
+
 def list_host_names(config: Config, listen_ip: str) -> frozenset[str]:
     """Return the host names that a node bound to `listen_ip` accepts; "*" means any."""
     names = {"", socket.gethostname().lower(), *LOOPBACK_ALIASES, *config.allow_host}

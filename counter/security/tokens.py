@@ -16,11 +16,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
+from typing import NamedTuple
 
 from counter.crdt.windows import parse_series
 from counter.http.messages import HttpError, RequestHead
-from counter.security.credentials import read_private_file
-from counter.system.files import decode_text
+from counter.system.files import decode_text, read_private_file
 
 ANONYMOUS = "-"
 TOKEN = re.compile(r"[A-Za-z0-9._~+/-]{1,512}=*\Z")
@@ -37,6 +37,20 @@ class Needs(enum.Enum):
     READ_SOME = "a token with read permission"  # handlers list only Grant.readable_under()
     WRITE_SOME = "write permission"  # handlers call Grant.check_batch()
     WRITE_ALL = "write permission without a prefix"
+
+
+class IncrementGrant(NamedTuple):
+    """The terms on which a caller may increment one counter.
+
+    Attributes:
+        name: The counter. If the caller has only `count` permission, its line sets the retention.
+        is_untrusted: Whether it has only `count` permission.
+        may_read: Whether it may see the new count.
+    """
+
+    name: str
+    is_untrusted: bool
+    may_read: bool
 
 
 @dataclass(frozen=True)
@@ -102,6 +116,13 @@ class Grant:
         if prefix.startswith(self.read):
             return (prefix,)
         return tuple(allowed for allowed in self.read if allowed.startswith(prefix))
+
+    def to_increment(self, name: str) -> IncrementGrant:
+        """Return the terms on which the caller may increment a counter, given that it may."""
+        if name.startswith(self.write):
+            return IncrementGrant(name, is_untrusted=False, may_read=True)
+        name = self.name_to_count(name) or name
+        return IncrementGrant(name, is_untrusted=True, may_read=name.startswith(self.read))
 
     def name_to_count(self, name: str) -> str | None:
         """Return a valid name with the window of the `count` line that it matches, if any."""

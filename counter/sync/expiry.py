@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 
 from counter.crdt.changes import VersionVector
 from counter.membership.clocks import CheckedClock
+from counter.membership.table import PeerTable
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.sync.vectors import covers, intersect
-from counter.membership.table import PeerTable
 
 log = logging.getLogger("counter.expiry")
 

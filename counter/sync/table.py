@@ -9,13 +9,13 @@ import threading
 from dataclasses import dataclass, replace
 from math import inf
 
+from counter.membership.table import PeerTable
 from counter.rpc.messages import Page, SyncStatus
 from counter.store import CounterStore
 from counter.sync.vectors import count_missing, covers, union
 from counter.system.process import Cloned
 from counter.threads import timing
 from counter.threads.waiters import Waiters
-from counter.membership.table import PeerTable
 
 UNKNOWN = SyncStatus(vector={})  # the status of a peer that has not sent one yet
 

@@ -3,7 +3,6 @@
 import contextlib
 import importlib
 import os
-import platform
 import signal
 import socket
 import sqlite3
@@ -22,7 +21,6 @@ ctypes = _import_optional("ctypes")
 fcntl = _import_optional("fcntl")
 resource = _import_optional("resource")
 SIGHUP: signal.Signals | None = getattr(signal, "SIGHUP", None)
-M_ARENA_MAX = -8  # from glibc's malloc.h
 
 
 def unblock_signals(signals: tuple[int, ...]) -> None:
@@ -40,15 +38,6 @@ def raise_file_limit(needed: int) -> None:
         needed = min(needed, hard)
     if soft != resource.RLIM_INFINITY and soft < needed:
         resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
-
-
-def use_one_heap() -> None:
-    """Stop glibc from spreading threads over many heaps, each of which grows to its own peak.
-
-    Separate heaps avoid lock contention, of which the GIL leaves none. See mallopt(3).
-    """
-    if ctypes and platform.libc_ver()[0] == "glibc":
-        ctypes.CDLL(None).mallopt(M_ARENA_MAX, 1)
 
 
 def file_limit() -> int | None:
