@@ -1,7 +1,7 @@
 """Where a write must be before its response: ?acks=N and ?durable=true.
 
 MongoDB calls this the write concern. With `?acks=2&timeout=1`, the response waits for up to a
-second until one peer has the write. If that times out, the status is 202 and the write still counts.
+second until one peer has the write. If that times out, the status is 202, but the write counts.
 """
 
 import time

@@ -1,8 +1,8 @@
 """The entries of --peers, the addresses that they resolve to, and who has responded there.
 
 Say the seed `nodes:8080` resolves to 10.0.0.1 and 10.0.0.2, and only the first has responded. That
-address is *found*. The seed is still *missing*, with 10.0.0.2 left to try. An address that leads to
-this node itself needs no finding.
+address is *found*. The seed is still *missing*, with 10.0.0.2 left to try. An address that leads
+to this node itself is never missing.
 """
 
 import threading

@@ -2,6 +2,8 @@
 
 import pytest
 
+from counter.api.readiness import Readiness
+
 SERIES = "usage@1mo:1000"
 
 
@@ -66,10 +68,10 @@ def test_no_retry_after_if_waiting_cannot_help(node, target):
 def test_a_reset_that_waited_for_the_node_to_join_sets_the_current_window(node, monkeypatch):
     tomorrow = node.get("/time").json()["time"] + 86_400
 
-    def wait_until_tomorrow(app):
-        monkeypatch.setattr(type(app), "now", lambda _: tomorrow)
+    def wait_until_tomorrow(_):
+        monkeypatch.setattr(Readiness, "now", lambda _: tomorrow)
 
-    monkeypatch.setattr("counter.api.increments.require_joined", wait_until_tomorrow)
+    monkeypatch.setattr(Readiness, "require_joined", wait_until_tomorrow)
     node.post("/reset/quota@1d?to=5")
     assert node.count("quota@1d") == 5
 

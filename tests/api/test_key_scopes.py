@@ -1,5 +1,7 @@
 """Whose idempotency keys are the same key, on a node with tokens."""
 
+import time
+
 import pytest
 
 from counter.crdt.identifiers import Key
@@ -86,16 +88,16 @@ def test_a_key_cannot_be_reused_for_another_meter(node):
 
 @both_kinds_of_key
 def test_a_key_stored_by_3_0_is_recognized(node, key):
-    node.app.store.increment(NAME, 1, node.app.now(), as_stored_by_3_0("old", key))
+    node.app.store.increment(NAME, 1, time.time(), as_stored_by_3_0("old", key))
     assert is_replay(send(node, "old", key))
 
 
 @both_kinds_of_key
 def test_a_3_0_peer_recognizes_new_keys(node, start_node, options, monkeypatch, key):
-    monkeypatch.setattr("counter.wiring.__version__", "3.0.0")
+    monkeypatch.setattr("counter_server.__version__", "3.0.0")
     peer = start_node(peers=(node.address,), **options)
     wait_until(node.app.peers.known)
     send(node, "old", key)
-    store, now = peer.app.store, peer.app.now()
+    store, now = peer.app.store, time.time()
     wait_until(lambda: store.value(NAME, now))
     assert store.increment(NAME, 1, now, as_stored_by_3_0("old", key)).is_replay

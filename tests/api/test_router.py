@@ -134,8 +134,8 @@ def test_request_meant_for_another_node_is_not_counted(node):
 
 def test_a_bug_in_a_handler_is_logged_and_returns_500(node, monkeypatch):
     log = Mock()
-    monkeypatch.setattr("counter.api.router.log", log)
+    monkeypatch.setattr("counter.api.errors.log", log)
     monkeypatch.setattr(node.app.store, "value", Mock(side_effect=KeyError))
     assert node.get("/count").status_code == 500
-    log.exception.assert_called_once()
+    log.error.assert_called_once()
     assert node.post("/increment").ok

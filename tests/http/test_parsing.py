@@ -6,8 +6,9 @@ import re
 
 import pytest
 
-from counter.http import messages as protocol
-from counter.http.messages import MAX_HEAD_BYTES, BodyReader, HttpError, read_head
+from counter.http import parsing
+from counter.http.messages import HttpError
+from counter.http.parsing import MAX_HEAD_BYTES, BodyReader, read_head
 
 MAX_BODY_BYTES = 10_000
 
@@ -130,8 +131,8 @@ def test_ambiguous_requests_are_rejected_however_they_arrive(data, status):
 def test_patterns_do_not_backtrack_catastrophically(monkeypatch, start, filler):
     """Regular expressions can take minutes if two parts of them match the same text."""
     size = 2**18
-    monkeypatch.setattr(protocol, "MAX_LINE_BYTES", size)
-    monkeypatch.setattr(protocol, "MAX_HEAD_BYTES", size)
+    monkeypatch.setattr(parsing, "MAX_LINE_BYTES", size)
+    monkeypatch.setattr(parsing, "MAX_HEAD_BYTES", size)
     head = start + filler * ((size - 100) // len(filler))
     for end in (b"", b"\1\r\n\r\n", b"\r\n\r\n"):
         parse_requests(head + end, size)

@@ -11,7 +11,7 @@ import pytest
 from counter.http import connections
 from counter.http.connections import ConnectionPhase
 from counter.http.messages import HttpError, Response
-from counter.http.server import Server
+from counter_server import CounterServer
 from tests.helpers import DEADLINE_S, wait_until
 
 
@@ -43,8 +43,9 @@ def echo(head, connection):
 
 @pytest.fixture
 def server():
-    server = Server("127.0.0.1", 0, max_connections=10, tls=None)
-    server.start(echo)
+    server = CounterServer("127.0.0.1", 0, max_connections=10, tls=None)
+    server.application = echo
+    server.start()
     yield server
     assert server.stop(DEADLINE_S)
 
@@ -204,6 +205,6 @@ def test_stop_serves_connections_in_the_listen_backlog(server, send):
 @pytest.mark.parametrize("has_ipv6", sorted({False, socket.has_dualstack_ipv6()}))
 def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, has_ipv6):
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: has_ipv6)
-    with Server("::", 0, max_connections=10, tls=None) as server:
+    with CounterServer("::", 0, max_connections=10, tls=None) as server:
         assert server.host == ("::" if has_ipv6 else "0.0.0.0")
         socket.create_connection(("127.0.0.1", server.port), DEADLINE_S).close()

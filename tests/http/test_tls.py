@@ -85,7 +85,7 @@ def test_new_certificates_are_used_without_a_restart(start_node, tls_options, fo
         return dict(attributes)["commonName"]
 
     shutil.copy(folder / "new.crt", tls_options["tls_cert"])
-    node.internals.parts.credentials.reload()
+    node.internals.credentials.reload()
     assert read_common_name() == "node"
     shutil.copy(folder / "new.key", tls_options["tls_key"])
     wait_until(lambda: read_common_name() == "new")

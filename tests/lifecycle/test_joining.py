@@ -60,7 +60,7 @@ def test_a_hung_seed_delays_readiness_only_until_the_join_timeout(start_node, ca
 
 
 def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monkeypatch):
-    monkeypatch.setattr("counter.api.context.JOIN_WAIT_S", 0.0)
+    monkeypatch.setattr("counter.api.readiness.JOIN_WAIT_S", 0.0)
     node = start_node(peers=(UNREACHABLE,))
     for path in ("/increment?max=30", "/increment?min=0&amount=0", "/reset"):
         assert get_problem(node.post(path)) == (503, "not-ready")
@@ -73,7 +73,7 @@ def test_a_joining_node_rejects_writes_that_depend_on_the_count(start_node, monk
 
 def test_a_node_that_stops_while_joining_does_not_claim_complete_counts(start_node):
     node = start_node(peers=(UNREACHABLE,))
-    node.internals.cluster.leave()
+    node.internals.drain.run()
     assert node.get("/count").json()["joining"]
     assert node.get("/count?fresh=true").status_code == 503
     assert node.post("/increment?amount=0&max=30").status_code == 503
@@ -94,7 +94,7 @@ def test_a_node_rejects_writes_while_it_catches_up(start_node, monkeypatch):
     first = start_node()
     assert first.post("/increment").ok
     with monkeypatch.context() as patch:
-        patch.setattr("counter.api.context.JOIN_WAIT_S", 0.0)
+        patch.setattr("counter.api.readiness.JOIN_WAIT_S", 0.0)
         patch.setattr(CounterStore, "merge", lambda *_: False)  # a download that takes forever
         node = start_node(peers=(first.address,))
         wait_until(lambda: not node.post("/increment/other").ok)
@@ -122,20 +122,20 @@ def test_a_secret_can_be_rotated_without_downtime(start_node, write_secrets):
     for secrets in ([old, new], [new, old], [new]):
         for node, name in zip(nodes, ("a", "b"), strict=True):
             write_secrets(name, *secrets)
-            node.internals.parts.credentials.reload()
+            node.internals.credentials.reload()
             assert nodes[0].post("/increment?acks=2").json()["acks"] == 2
             assert nodes[1].post("/increment?acks=2").json()["acks"] == 2
     assert count_rejections(nodes[0]) == 0
 
 
 def test_keys_work_as_soon_as_all_seeds_refuse_connections(start_node, monkeypatch):
-    monkeypatch.setattr("counter.api.context.JOIN_WAIT_S", DEADLINE_S)
+    monkeypatch.setattr("counter.api.readiness.JOIN_WAIT_S", DEADLINE_S)
     node = start_node(peers=(UNREACHABLE,))
     assert node.post("/increment", headers={"Idempotency-Key": "a"}).ok
 
 
 def test_a_node_with_a_wrong_clock_rejects_what_depends_on_the_time(start_node, monkeypatch):
-    monkeypatch.setattr("counter.api.context.JOIN_WAIT_S", 0.0)
+    monkeypatch.setattr("counter.api.readiness.JOIN_WAIT_S", 0.0)
     first = start_node()
     assert first.post("/increment/visits@1h").ok
     real_time = time.time
@@ -162,12 +162,12 @@ def test_a_node_that_listens_on_all_interfaces_learns_its_address(start_node, mo
     Debian resolves the machine's own hostname to 127.0.1.1, which other machines cannot use.
     """
     resolved = []
-    monkeypatch.setattr("counter.wiring.resolve", lambda _: list(resolved))
+    monkeypatch.setattr("counter_server.resolve", lambda _: list(resolved))
     node = start_node(host="0.0.0.0", peers=("box1:8080",))
     _, _, port = node.address.rpartition(":")
     resolved.append(f"127.0.1.1:{port}")
     wait_until(lambda: node.get("/readyz").ok)
-    assert node.internals.cluster.peers.own.address == ""
+    assert node.app.peers.own.address == ""
     resolved[:] = [f"127.0.0.1:{port}"]
     peer = start_node(host="0.0.0.0", peers=("box1:8080",))
     wait_until(lambda: peer.list_active_peers() == {f"127.0.0.1:{port}"})

@@ -7,16 +7,14 @@ from http.server import BaseHTTPRequestHandler
 from types import SimpleNamespace
 
 import pytest
-from urllib3 import Retry
 
+from counter.rpc.client import PeerClient
 from counter.rpc.errors import PeerDown, PeerError, PeerRejected
-from counter.rpc.messages import HELLO, PROTOCOL_VERSION, Empty, Envelope
-from counter.rpc.sessions import RetryPolicy, Transport
+from counter.rpc.sessions import SessionPool, never_retry
 from counter.rpc.signing import SIGNATURE_HEADER, Signer, digest_body
 from tests.helpers import DEADLINE_S, UNREACHABLE, Client, wait_until
 
-REQUEST = Envelope(PROTOCOL_VERSION, "aaaaaaaa-0000-8000", "", 1, Empty())
-NO_RETRIES = RetryPolicy(Retry(total=0), DEADLINE_S)
+NO_RETRIES = never_retry(DEADLINE_S)
 PROBLEM_HEADERS = b"Content-Type: application/problem+json\r\nContent-Length: 0\r\n\r\n"
 
 
@@ -38,10 +36,14 @@ def serve(respond):
 
 
 @pytest.fixture
-def transport():
-    transport = Transport(Signer([], "counter"), tls=None, port=1, server_name=lambda _: "")
-    with contextlib.closing(transport):
-        yield transport
+def sessions():
+    with contextlib.closing(SessionPool(tls=None, server_name=lambda _: "")) as sessions:
+        yield sessions
+
+
+@pytest.fixture
+def client(sessions):
+    return PeerClient("aaaaaaaa-0000-8000", 1, Signer([], "counter"), sessions)
 
 
 def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_node, monkeypatch):
@@ -78,15 +80,15 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
     assert receiver.count() == 1
 
 
-def test_a_refused_probe_means_down_and_is_not_a_failed_message(transport):
+def test_a_refused_probe_means_down_and_is_not_a_failed_message(client):
     with pytest.raises(PeerDown):
-        transport.send(UNREACHABLE, HELLO, REQUEST, NO_RETRIES)
-    assert transport.traffic.totals()["messages_failed"] == 0
+        client.identify(UNREACHABLE, NO_RETRIES)
+    assert client.traffic.totals()["messages_failed"] == 0
 
 
-def test_an_impossible_host_name_is_an_ordinary_failure(transport):
+def test_an_impossible_host_name_is_an_ordinary_failure(client):
     with pytest.raises(PeerError):
-        transport.send("..:1", HELLO, REQUEST, NO_RETRIES)
+        client.identify("..:1", NO_RETRIES)
 
 
 @pytest.mark.parametrize(
@@ -101,10 +103,10 @@ def test_an_impossible_host_name_is_an_ordinary_failure(transport):
         (b"404 Not Found\r\n" + PROBLEM_HEADERS, PeerRejected, "status 404"),
     ],
 )
-def test_a_bad_response_is_classified(transport, response, expected, text):
+def test_a_bad_response_is_classified(client, response, expected, text):
     with serve(lambda request, _: request.wfile.write(b"HTTP/1.1 " + response)) as address:
         with pytest.raises(PeerError, match=text) as caught:
-            transport.send(address, HELLO, REQUEST, NO_RETRIES)
+            client.identify(address, NO_RETRIES)
     assert caught.type is expected
 
 
@@ -128,10 +130,10 @@ def test_a_node_whose_seed_is_incompatible_stays_unready_and_says_why(start_node
     wait_until(lambda: "incompatible peer protocol versions 2 and 3" in node.get("/readyz").text)
 
 
-def test_a_connection_is_reused_and_closed_when_idle(transport, node, monkeypatch):
+def test_a_connection_is_reused_and_closed_when_idle(client, sessions, node, monkeypatch):
     monkeypatch.setattr("counter.rpc.sessions.IDLE_TIMEOUT_S", 0)
     for _ in range(3):
-        transport.send(node.address, HELLO, REQUEST, NO_RETRIES)
+        client.identify(node.address, NO_RETRIES)
     assert len(node.internals.server.connections) == 1
-    transport.sweep()
+    sessions.sweep()
     wait_until(lambda: len(node.internals.server.connections) == 0)

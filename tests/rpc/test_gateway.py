@@ -32,7 +32,7 @@ def test_a_signed_but_malformed_message_is_rejected(node, body):
 
 def test_a_new_node_that_only_an_incompatible_one_calls_stays_unready(start_node, monkeypatch):
     monkeypatch.setattr(Config, "discovery_period", 9999.0)
-    monkeypatch.setattr("counter.api.context.STARTUP_MARGIN_S", -9999.0)  # do not hold /readyz
+    monkeypatch.setattr("counter.api.readiness.STARTUP_MARGIN_S", -9999.0)  # do not hold /readyz
     node = start_node()
     body = b'{"protocol": 4}'
     assert node.post(PATH, data=body, headers=sign(body)).status_code == 400

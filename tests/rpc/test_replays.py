@@ -1,11 +1,11 @@
 """Replayed and misdirected requests are declined."""
 
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
-from counter.rpc.client import Dispatcher, Rejections, Rpc, Target
+from counter.rpc.client import PeerClient, Target
+from counter.rpc.dispatcher import Dispatcher
 from counter.rpc.errors import PeerError
 from counter.rpc.messages import HANDOFF, HEARTBEAT, PROTOCOL_VERSION, PULL, PUSH, Envelope
 
@@ -22,10 +22,9 @@ def server(handler):
 
 @pytest.fixture
 def client(server):
-    def send(_address, endpoint, request, _policy):
-        return server.dispatch(endpoint, request)
-
-    return Rpc("client", SimpleNamespace(send=send), Rejections())
+    client = PeerClient("client", own_port=1, signer=None, sessions=None)
+    client.deliver = lambda _address, endpoint, request, _: server.dispatch(endpoint, request)
+    return client
 
 
 def is_handled(server, endpoint, number):

@@ -5,8 +5,7 @@ import time
 
 import pytest
 
-from counter_server import PUBLIC_ROUTES
-from tests.helpers import get_problem, write_private
+from tests.helpers import PUBLIC_ROUTES, get_problem, write_private
 
 TOKENS = """
 write owner

@@ -103,14 +103,14 @@ def test_stream_ends_when_its_permission_is_revoked(node, token_file, line, stat
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
         token_file.write_text(line)
-        node.internals.parts.credentials.reload()
+        node.internals.credentials.reload()
         assert not any(lines)
     assert node.get("/count", headers=bearer_headers("reader")).status_code == status
 
 
 def test_invalid_file_keeps_the_old_tokens(node, token_file):
     token_file.write_text("write")
-    node.internals.parts.credentials.reload()
+    node.internals.credentials.reload()
     assert node.get("/count", headers=bearer_headers("reader")).status_code == 200
 
 

@@ -18,7 +18,7 @@ def test_a_record_is_kept_until_the_node_has_what_its_peer_had_when_it_acked(net
     for each in (node, peer):
         each.store.increment("a", 1, each.now(), KEY)
     send_changes(node.store, peer.store)
-    node.cluster.sync.record_status(peer.id, SyncStatus(peer.store.vector()))
+    node.sync.record_status(peer.id, SyncStatus(peer.store.vector()))
     network.run(3 * TTL_S)
 
     # The peer's duplicate arrives without its cancellation, so the node must detect it itself.

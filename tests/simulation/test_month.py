@@ -5,6 +5,7 @@ Random schedules last for minutes. They miss whatever takes a day, such as the r
 
 import itertools
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
@@ -29,7 +30,7 @@ CONFIG = Config(
     max_idempotency_keys=8 * KEYS_PER_HOUR,
 )
 CONSTANTS = {
-    "peers.RESOLVE_INTERVAL_S": 40 * MINUTE_S,
+    "counter.membership.resolver.RESOLVE_INTERVAL_S": 40 * MINUTE_S,
     "counter.config.MAX_SEED_INTERVAL_S": 4 * MINUTE_S,
     "counter.lifecycle.startup.POLL_S": 5.0,
 }
@@ -100,11 +101,13 @@ class Service:
     def can_read_fresh(self) -> bool:
         """Return whether a fresh read succeeds at every node."""
         results = []
+
+        def read(node: Node) -> None:
+            results.append(node.fresh_reads.catch_up(timeout_s=5, ignore_dead=False))
+
         nodes = self.network.alive()
         for node in nodes:
-            self.network.spawn(
-                node, lambda node=node: results.append(node.waits.catch_up(5, ignore_dead=False))
-            )
+            self.network.spawn(node, partial(read, node))
         self.network.wait_until(lambda: len(results) == len(nodes))
         return all(result.nodes == len(nodes) and not result.dead for result in results)
 

@@ -13,7 +13,7 @@ import pytest
 
 from counter.datafile.database import DataFile
 from counter.store import CounterStore
-from counter_server import Node, main
+from counter_server import main
 from tests.certificates import make_authority, make_certificate, openssl
 from tests.helpers import save, wait_until, write_private
 
@@ -99,7 +99,7 @@ def folder(tmp_path_factory):
 def test_unusable_file_is_explained_in_one_line(folder, monkeypatch, capsys, arguments, message):
     monkeypatch.chdir(folder)
     monkeypatch.setattr("counter.system.process.exit_on_signals", lambda: None)
-    monkeypatch.setattr("counter_server.run_node", Node)  # a failure comes before any thread
+    monkeypatch.setattr("counter.cli.commands.run_node", lambda config, build: build(config))
     monkeypatch.setattr(os, "umask", lambda _: None)
     with pytest.raises(SystemExit, match=r"[12]"):
         raise SystemExit(main(arguments.split()))

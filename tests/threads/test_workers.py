@@ -1,8 +1,12 @@
 """The worker pool, on a virtual clock."""
 
+import threading
+from unittest import mock
+
 import pytest
 
 from counter.threads.workers import WorkerPool
+from tests.helpers import DEADLINE_S
 from tests.simulation.scheduler import Process, Scheduler
 
 
@@ -14,8 +18,8 @@ class Harness(Scheduler):
 
     def start(self):
         self.started = []
-        self.pool = WorkerPool("test", 2, self._task)
-        self.spawn(Process(), self.pool.start)
+        with self.creating_pools_for(Process()):
+            self.pool = WorkerPool("test", 2, self._task)
 
     def _task(self, key):
         self.started.append((key, round(self.now)))
@@ -65,3 +69,21 @@ def test_wait_until_idle_waits_for_the_tasks_or_the_timeout(harness, timeout_s, 
     harness.spawn(Process(), run_all)
     harness.run_until(99)
     assert returned_at == [expected_s]
+
+
+def test_threads_start_only_when_the_others_are_busy(harness):
+    assert harness.pool._threads == []
+    for now, key in ((0, "a"), (20, "b"), (40, "c")):
+        harness.run_until(now)
+        harness.pool.submit(key)
+    assert len(harness.pool._threads) == 1
+
+
+def test_a_pool_recovers_from_a_thread_shortage():
+    done = threading.Event()
+    pool = WorkerPool("test", 1, lambda _: done.set())
+    with mock.patch.object(threading.Thread, "start", side_effect=RuntimeError):
+        pool.submit("a")
+    pool.submit("a")
+    assert done.wait(DEADLINE_S)
+    pool.stop()

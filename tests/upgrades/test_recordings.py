@@ -61,7 +61,7 @@ def test_messages_are_still_encoded_and_signed_the_same_way(exchange):
 
 
 def test_node_answers_the_recorded_requests(noon, start_node, tmp_path, monkeypatch):
-    monkeypatch.setattr("counter.wiring.new_replica", lambda: FIRST_NODE_ID)
+    monkeypatch.setattr("counter.rpc.messages.new_node_id", lambda: FIRST_NODE_ID)
     node = start_node(secret_file=write_private(tmp_path / "secret", SECRET))
     answered = set()
     for exchange in EXCHANGES:

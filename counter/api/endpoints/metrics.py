@@ -72,52 +72,41 @@ class Metrics:
         ]
 
     def _store_metrics(self, request: Request) -> Samples:
-        yield (
-            "counter_increments_total",
-            "Increments accepted by this process.",
-            self.store.accepted,
-        )
+        accepted = self.store.accepted
+        yield "counter_increments_total", "Increments accepted by this process.", accepted
         for name, size, limit in self._list_resources():
             yield f"counter_{name}", f"Number of {name.replace('_', ' ')}.", size
             if limit is not None:
                 yield f"counter_{name}_limit", f"Limit for counter_{name}.", limit
         if self.writer:
-            data = self.writer.status()
-            yield (
-                "counter_data_ok",
-                "1 if the latest write to the data file succeeded.",
-                int(data.ok),
-            )
-            yield "counter_data_lag_increments", "Increments not saved yet.", data.lag_increments
-            yield (
-                "counter_data_lag_seconds",
-                "Time since the data file was up to date.",
-                data.lag_s,
-            )
+            yield from _data_file_metrics(self.writer)
         if request.grant.allows(Needs.READ_SOME) and not self.clock.is_doubted():
             counters = self.store.copy_counters(request.grant.read, limit=MAX_COUNTERS)
             report = Report(counters, kind=None, period=None, now=self.clock.wall())
             values = {labels(name=name): value for name, value in report.totals()}
-            yield (
-                "counter_value",
-                f"Value of a counter, for the first {MAX_COUNTERS} by name.",
-                values,
-            )
+            description = f"Value of a counter, for the first {MAX_COUNTERS} by name."
+            yield "counter_value", description, values
 
     def _peer_metrics(self) -> Samples:
         # Keyed by address, because Prometheus rejects two samples with the same labels.
         active = {labels(address=peer.address): peer.id for peer in self.peers.active()}
-        counts = {
-            labels(state="active"): len(active),
-            labels(state="dead"): len(self.peers.dead()),
-        }
+        dead = self.peers.dead()
+        counts = {labels(state="active"): len(active), labels(state="dead"): len(dead)}
         yield "counter_peers", "Peers, by state.", counts
         unacked = {label: self.sync.count_unacked(peer_id) for label, peer_id in active.items()}
         yield "counter_peer_unconfirmed_increments", "Our increments that a peer lacks.", unacked
         skews = {label: self.clock.skew(peer_id) for label, peer_id in active.items()}
         yield "counter_peer_clock_skew_seconds", "How far a peer's clock is ahead of ours.", skews
         for name, total in self.traffic.totals().items():
-            yield f"counter_gossip_{name}_total", f"Peer traffic: {name.replace('_', ' ')}.", total
+            description = f"Peer traffic: {name.replace('_', ' ')}."
+            yield f"counter_gossip_{name}_total", description, total
+
+
+def _data_file_metrics(writer: DataWriter) -> Samples:
+    data = writer.status()
+    yield "counter_data_ok", "1 if the latest write to the data file succeeded.", int(data.ok)
+    yield "counter_data_lag_increments", "Increments not saved yet.", data.lag_increments
+    yield "counter_data_lag_seconds", "Time since the data file was up to date.", data.lag_s
 
 
 def _process_metrics() -> Samples:

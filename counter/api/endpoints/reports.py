@@ -50,7 +50,7 @@ class Reports:
             counts = report.largest(limit)
         else:
             if query.keys().isdisjoint(("window", *periods.PERIOD)):
-                # Nothing depends on the counters outside this page, so there is no need to copy them.
+                # Nothing depends on the counters outside this page, so they need not be copied.
                 report, fields = self._create_report(request, start, limit + 1)
             else:
                 report, fields = self._create_report(request)
@@ -65,28 +65,26 @@ class Reports:
         return json_response({**report.sum(), **fields})
 
     def list_kinds(self, request: Request) -> Response:
-        """GET /kinds: say which values of `window` match a prefix, and how far back each reaches."""
+        """GET /kinds: list the values of `window` under a prefix, and their retention."""
         joining = self.barrier.wait(None).to_fields()
         counters = self.store.copy_counters(_list_prefixes(request))
         return json_response({"kinds": count_kinds(self.pacer.pace(counters)), **joining})
 
     def list_segments(self, request: Request) -> Response:
-        """GET /segments: group the counters with a prefix by the segment in which that prefix ends."""
+        """GET /segments: group the counters under a prefix by their next segment."""
         query = request.query
         limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or DEFAULT_LIMIT
         joining = self.barrier.wait(None).to_fields()
         counters = self.store.copy_counters(_list_prefixes(request))
         segments = find_segments(self.pacer.pace(counters), parameters.parse_prefix(query))
         largest = heapq.nsmallest(limit, segments, key=lambda each: (-each.counters, each.name))
-        omitted = len(segments) - len(largest)
-        return json_response(
-            {"segments": list(map(asdict, largest)), "omitted": omitted, **joining}
-        )
+        fields = {"segments": list(map(asdict, largest)), "omitted": len(segments) - len(largest)}
+        return json_response(fields | joining)
 
     def _create_report(
         self, request: Request, start: str = "", limit: int | None = None
     ) -> tuple[Report, dict[str, object]]:
-        """Return the report that a request asks for, and the fields that say how complete it is."""
+        """Return the requested report, and the fields that say how complete it is."""
         query = request.query
         prefixes = _list_prefixes(request)
         kind = periods.parse_kind(query)
@@ -101,7 +99,7 @@ class Reports:
         return report, fields
 
     def _export_csv(self, request: Request) -> Response:
-        """Stream a report as CSV (RFC 4180), framed so that a client notices if it is cut short."""
+        """Stream a report as CSV, framed so that a client notices if it is cut short."""
         if not request.query.keys().isdisjoint(("start", "limit", "order")):
             raise HttpError(400, "CSV has every match in name order: omit start, limit and order")
         self.readiness.require_joined()  # CSV has no place for the "joining" flag
@@ -119,7 +117,4 @@ class Reports:
 
 def _list_prefixes(request: Request) -> tuple[str, ...]:
     """Return the parts of the request's prefix that the caller may list."""
-    prefix = parameters.parse_prefix(request.query)
-    readable = request.grant.readable_under(prefix)
-    # Permission for an unlisted prefix must not add its counters to ordinary listings.
-    return [each for each in readable if is_unlisted(each) == is_unlisted(prefix)]
+    return request.grant.readable_under(parameters.parse_prefix(request.query))
