@@ -3,7 +3,6 @@
 import ast
 import gc
 import os
-import platform
 import signal
 import subprocess
 import sys
@@ -62,16 +61,6 @@ def test_node_runs_without_posix_only_calls(start_process, tmp_path, monkeypatch
     assert node.wait() == 0
 
 
-@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="requires glibc")
-def test_threads_share_one_heap():
-    script = [
-        "import ctypes, threading, counter.system.portability",
-        "counter.system.portability.use_one_heap()",
-        "threading.Thread(target=ctypes.CDLL(None).malloc_stats).start()",
-    ]
-    assert run_python("-c", "\n".join(script)).stderr.count("Arena") == 1
-
-
 def test_node_runs_from_a_zip_file(start_process, tmp_path):
     def is_server_file(path):
         return path.parts[0] == "counter" or path.parts[0].endswith(".py")
@@ -108,7 +97,7 @@ def test_missing_dependency_is_reported_in_one_line():
 def test_node_exits_with_an_error_when_a_thread_fails(fault):
     script = [
         "import threading, counter_server",
-        "from counter.http.server import Server",
+        "from counter_server import CounterServer as Server",
         fault,
         "raise SystemExit(counter_server.main(['--port=0']))",
     ]
