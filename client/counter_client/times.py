@@ -13,7 +13,7 @@ MAX_CLOCK_LEAD_S = 60  # how far an exact time may be ahead of a node's clock
 # "2026-11-03T10:00:00Z".
 Time = datetime | date | float | str
 
-UNIX_TIME = re.compile(r"(?![0-9]{4}$)[0-9]{1,11}(\.[0-9]+)?")  # four digits look like a year
+UNIX_TIME = re.compile(r"[0-9]{1,11}(\.[0-9]+)?")
 MONTH = re.compile(r"[0-9]{4}-[0-9]{2}")
 DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 

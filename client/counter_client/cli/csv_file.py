@@ -106,6 +106,8 @@ def parse_line(cells: list[str], now: float) -> tuple[str, int | None, int]:
 @lru_cache(maxsize=4096)
 def parse_start(text: str, spec: WindowSpec, now: float) -> int:
     """Return the start of the window that a line's time falls in. Raises ValueError."""
+    if len(text) == len("2026") and text.isdecimal():  # it would be read as a Unix time in 1970
+        raise ValueError(f"START cannot be a year; write its first month, {text}-01")
     span = parse_span(text)
     start = spec.start(span[0])
     if spec.start(span[-1]) != start:
