@@ -61,7 +61,9 @@ class Seeds:
         """Record a failed attempt to join at an address, if that belongs to a seed."""
         with self._lock:
             if old := self._contacts.get(address):
-                self._contacts[address] = Contact(old.node_id, isinstance(error, PeerDown))
+                # This node does not fail to respond to itself, so a balancer has led elsewhere.
+                node_id = "" if old.node_id == self._own_id else old.node_id
+                self._contacts[address] = Contact(node_id, isinstance(error, PeerDown))
 
     def found_addresses(self, nodes: Collection[Target]) -> list[str]:
         """Return the addresses that lead to one of these nodes."""
@@ -69,6 +71,10 @@ class Seeds:
         addresses = {node.address for node in nodes}
         contacts = self._contacts.items()
         return [at for at, contact in contacts if contact.node_id in ids or at in addresses]
+
+    def may_include(self, address: str) -> bool:
+        """Return whether an address belongs to a seed, or could once all of them are resolved."""
+        return address in self._contacts or not all(self._addresses.values())
 
     def responsive_addresses(self) -> list[str]:
         """Return the addresses at which any node has responded, including this one."""

@@ -34,6 +34,15 @@ def test_a_seed_is_found_through_the_node_that_responded_there(responder):
     assert seeds.missing([ONE]) == {}
 
 
+def test_a_seed_that_led_to_this_node_is_missing_again_once_it_fails():
+    """It is a load balancer, and this node is cut off from the others behind it."""
+    seeds = make_seeds({"balancer:1": ["h1:1"]})
+    seeds.record_success(Target("own", "h1:1"))
+    assert seeds.unreached() == []
+    seeds.record_failure("h1:1", PeerError())
+    assert seeds.unreached() == ["balancer:1"]
+
+
 @pytest.mark.parametrize("listening", ["127.0.0.1:1", "[::1]:1"])
 def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
     seeds = make_seeds({"localhost:1": ["127.0.0.1:1", "[::1]:1"]})
