@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from counter.membership.table import PeerTable
+from counter.membership.table import REMOVE_AFTER_S, PeerTable
+from counter.threads import timing
 from counter.rpc.codec import from_json, to_json
 from counter.rpc.messages import Address, Id, Member, Natural
 
@@ -27,10 +28,11 @@ class SavedMember:
 def dump_members(peers: PeerTable, peer_timeout_s: float, now: float) -> dict[str, Any]:
     """Return this node and its known peers, in that order, as metadata for Unix time `now`."""
     saved = [SavedMember(peers.own.id, peers.own.address)]
-    for member in peers.members():
-        if not member.has_left:
-            down_s = int(max(0, member.silent_s - peer_timeout_s) // RESOLUTION_S * RESOLUTION_S)
-            saved.append(SavedMember(member.id, member.address, down_s))
+    for peer in peers.known():
+        # Normally the time since its last beat, but less for a member that was already outdated.
+        age_s = REMOVE_AFTER_S - (peer.remove_at - timing.monotonic())
+        down_s = int(max(0, age_s - peer_timeout_s) // RESOLUTION_S * RESOLUTION_S)
+        saved.append(SavedMember(peer.id, peer.address, down_s))
     if len(saved) == 1:
         return {"members": to_json(saved)}  # without a time, so that a lone node stays idle
     return {"members": to_json(saved), "saved_at": int(now // RESOLUTION_S * RESOLUTION_S)}

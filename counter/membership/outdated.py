@@ -6,14 +6,14 @@ over a day old, and there are two possibilities:
 - The cluster kept running, and A left on Saturday. Nobody must start to expect A again.
 - The whole cluster was off. A is about to start, and may have counts that this node lacks.
 
-So the node expects A and B for another day, while other nodes ignore the old entries. As soon as
-it hears from a node that has caught up, it removes those that are not on that node's list.
+So the node expects A and B for another day, while other nodes ignore the old entries. If it meets a
+node that has already caught up, it removes those that are not on that node's list.
 """
 
 from collections.abc import Iterable
 from dataclasses import replace
 
-from counter.membership.table import REMOVE_AFTER_S, PeerTable
+from counter.membership.table import REMOVE_AFTER_S, Peer, PeerTable
 from counter.rpc.messages import Heartbeat, Member
 from counter.threads import timing
 
@@ -29,9 +29,14 @@ def restore_members(table: PeerTable, members: Iterable[Member]) -> None:
             peers[peer.id] = peer
 
 
-def remove_outdated_members(table: PeerTable, heartbeat: Heartbeat) -> None:
-    """Remove the peers that are over a day old, if a caught-up sender does not list them."""
-    if not heartbeat.piggyback.status.has_caught_up:
+def remove_outdated_members(table: PeerTable, heartbeat: Heartbeat, newcomers: list[Peer]) -> None:
+    """Remove the peers that are over a day old and missing from a heartbeat's member list.
+
+    This applies only to the first heartbeat from a node, and only if that has caught up. One that
+    catches up later may have got its whole list from us.
+    """
+    is_first = any(peer.id == heartbeat.sender.id for peer in newcomers)
+    if not is_first or not heartbeat.piggyback.status.has_caught_up:
         return
     listed = {member.id for member in heartbeat.members}
     with table.editing() as peers:
