@@ -7,10 +7,13 @@ be wrong rejects the requests that depend on it, and expires nothing.
                  disagrees and the node has waited long enough
     UNCHECKED ------------------------------------------> TRUSTED
         |                                                  ^   |
-        | it is               a majority of all members    |   | it jumps, or most
-        | outvoted            agrees                       |   | active nodes disagree
+        | it is               a majority of all members    |   | it jumps
+        | outvoted            agrees                       |   |
         +--------------> DOUBTED --------------------------+   |
                             ^----------------------------------+
+
+When two nodes disagree, the suspect is thus the one that has just started or whose clock has
+jumped. A trusted clock is also set aside for as long as most active nodes disagree with it.
 """
 
 import enum
@@ -53,6 +56,11 @@ class Votes:
         return 2 * self.in_favor > self.members
 
     @property
+    def is_minority(self) -> bool:
+        """Whether more than half of the clocks that the node has read are against."""
+        return self.against > self.in_favor
+
+    @property
     def is_outvoted(self) -> bool:
         """Whether at least half of the clocks that the node has read are against."""
         return self.against >= self.in_favor
@@ -89,7 +97,7 @@ class CheckedClock:
 
     def is_doubted(self) -> bool:
         """Return whether there is a reason to believe that the clock is wrong."""
-        return self._has_jumped() or self._state is ClockState.DOUBTED
+        return self._has_jumped() or self._state is ClockState.DOUBTED or self._votes.is_minority
 
     def expirable(self) -> Interval | None:
         """Return the Unix times whose deadlines may expire now, if any.
@@ -126,7 +134,7 @@ class CheckedClock:
     def check(self) -> None:
         """Compare the clocks. Call this periodically."""
         with self._lock:
-            previous = self._state
+            was_doubted = self._state is ClockState.DOUBTED or self._votes.is_minority
             if self._has_jumped():
                 if self._state is ClockState.TRUSTED:
                     self._state = ClockState.DOUBTED
@@ -135,15 +143,12 @@ class CheckedClock:
             match self._state:
                 case ClockState.UNCHECKED if votes.is_outvoted:
                     self._state = ClockState.DOUBTED
-                # In a tie, the suspect is the clock that has jumped or has just started.
-                case ClockState.TRUSTED if votes.against > votes.in_favor:
-                    self._state = ClockState.DOUBTED
                 case ClockState.DOUBTED if votes.is_majority:
                     self._trust()
-            state = self._state
-        if state is ClockState.DOUBTED and previous is not state:
+            is_doubted = self._state is ClockState.DOUBTED or votes.is_minority
+        if is_doubted and not was_doubted:
             log.warning("this clock has jumped or differs from the peers'; check NTP")
-        elif state is ClockState.TRUSTED and previous is ClockState.DOUBTED:
+        elif was_doubted and not is_doubted:
             log.info("this clock agrees with the cluster again")
 
     def check_at_startup(self, *, stop_waiting: bool) -> None:
