@@ -54,6 +54,17 @@ class Expiry:
         has_released = state.counters.release_idle_series(now, ITEMS_PER_LOCK)
         return bool(removals) or has_evicted or has_released
 
+    def limit_keys(self) -> None:
+        """Keep within --max-idempotency-keys, for a node that cannot rely on its own clock.
+
+        Its peers keep sending records. Only a node that trusts its clock accepts a key, so it is
+        at least as late as the newest record says.
+        """
+        has_more = True
+        while has_more:
+            with self._lock:
+                has_more = self._keys.evict_excess(self._state.records.latest_accepted_at)
+
     def pop_raised_keeps(self) -> list[str]:
         """Return the counters whose KEEP has been raised since the last call."""
         with self._lock:

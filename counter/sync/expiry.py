@@ -36,6 +36,8 @@ class ExpirySweeper:
         self.store.resets.mark_stable(stable)
         if deadlines := self.clock.expirable():
             self.store.expiry.run(deadlines, stable)
+        else:
+            self.store.expiry.limit_keys()
         if raised := self.store.expiry.pop_raised_keeps():
             log.warning(
                 "KEEP was raised, but earlier windows still expire as before; see Raising KEEP"

@@ -34,3 +34,15 @@ def test_records_expire_although_the_peers_are_always_a_little_ahead(network, tr
             node.store.increment("unpushed", 1, node.now())
         network.run(1)
     assert [node.store.sizes()["idempotency_keys"] for node in trio] == [0, 0, 0]
+
+
+def test_keys_stay_within_the_limit_at_a_node_that_doubts_its_clock(network):
+    network.config = replace(network.config, max_idempotency_keys=10)
+    writer, doubter = network.start("h1:1"), network.start("h2:1", ["h1:1"])
+    network.run(3)
+    network.clock_errors["h2:1"] = -86_400
+    for number in range(20):
+        writer.store.increment("a", 1, writer.now(), Key(f"key-{number}", TTL_S))
+        network.run(10)
+    assert not doubter.knows_time
+    assert 6 <= doubter.store.sizes()["idempotency_keys"] <= 10
