@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from counter.membership.table import REMOVE_AFTER_S, PeerTable
-from counter.threads import timing
 from counter.rpc.codec import from_json, to_json
 from counter.rpc.messages import Address, Id, Member, Natural
+from counter.threads import timing
 
 RESOLUTION_S = 20  # times are rounded down to this, so that an idle node rarely writes
 FINAL_BEAT = 2**50  # more beats than a process can issue

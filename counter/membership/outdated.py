@@ -6,8 +6,8 @@ over a day old, and there are two possibilities:
 - The cluster kept running, and A left on Saturday. Nobody must start to expect A again.
 - The whole cluster was off. A is about to start, and may have counts that this node lacks.
 
-So the node expects A and B for another day, while other nodes ignore the old entries. If it meets a
-node that has already caught up, it removes those that are not on that node's list.
+So the node expects A and B for another day, while other nodes ignore the old entries. If it meets
+a node that has already caught up, it removes those that are not on that node's list.
 """
 
 from collections.abc import Iterable
