@@ -3,9 +3,9 @@
 import socket
 
 import pytest
-from counter_client import Unreachable
-from counter_client.limits import CounterStorage
+from counter_client import Counters, Unreachable
 from counter_client.testing import run_node
+from scripted_node import GENEROUS_TIMEOUTS
 
 from tests import helpers
 
@@ -25,9 +25,7 @@ def joining_node(monkeypatch):
 def ready_node():
     """The URL of a node on which the counters that the tests read are 5."""
     with run_node() as url:
-        storage = CounterStorage(f"counter://{url.removeprefix('http://')}")
-        storage.incr(LIMIT_KEY, expiry=0, amount=5)
-        with storage.counters as counters:
+        with Counters(url, **GENEROUS_TIMEOUTS) as counters:
             counters.increment_many({"credits": 5, "usage@12mo": 5})
         yield url
 
@@ -54,7 +52,11 @@ def test_read_fails_if_no_node_is_ready(joining_node, connect, one_round):
 
 
 def test_rate_limit_is_not_read_from_a_joining_node(joining_node, ready_node, connect):
+    from counter_client.limits import CounterStorage  # needs `limits`, which is optional
+
     storage = CounterStorage("counter://")
+    storage.counters = connect(ready_node)
+    storage.incr(LIMIT_KEY, expiry=0, amount=5)
     storage.counters = connect(joining_node, ready_node)
     assert storage.get(LIMIT_KEY) == 5
 
