@@ -79,14 +79,10 @@ def summarize(tables: dict[str, Table]) -> Table:
     single = tables[SINGLE]["counter-server"]["8 clients"]
     batched = tables[BATCHES][f"counter-server, {NAMES:,} windowed names"]["8 clients"]
     lag = tables[QUIET]["Replication lag, p50 (ms)"]["Result"]
-    top_ten = tables[REPORTS]["30-day top ten"]["Node (ms)"]
-    window = tables[MEMORY]["counter-server, three writers"]["Bytes per window"]
     return {
-        f"Increments, {NAMES:,} daily counters": {"Result": single},
-        f"In batches of {BATCH_SIZE}": {"Result": batched},
-        "Median replication lag (ms)": {"Result": lag},
-        f"30-day top ten of {reports.COUNTERS:,} (ms)": {"Result": top_ten},
-        "Bytes per window, three writers": {"Result": window},
+        f"Increments of {NAMES:,} daily counters": {"Nodes": "1", "Result": single},
+        f"In batches of {BATCH_SIZE}": {"Nodes": "1", "Result": batched},
+        "Median replication lag (ms)": {"Nodes": "3", "Result": lag},
     }
 
 

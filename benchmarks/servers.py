@@ -49,7 +49,7 @@ def single_increments(rounds: int) -> Table:
             "Minimal uvicorn app": partial(wrk, uvicorn),
             "Redis INCR": partial(redis_incr, redis),
         }
-        return compare(loads, [8, 64], rounds)
+        return compare(loads, [8, 64, 256], rounds)
 
 
 def batches(rounds: int) -> Table:

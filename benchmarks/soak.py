@@ -6,7 +6,7 @@
 Three nodes with default options and data files serve the documented recipes while they are
 killed and restarted. The output folder receives samples.csv as the run progresses, the logs,
 and finally soak.png. A call or restart that fails is logged in client.log, and the run goes on.
-The exit status is 1 if a count is wrong, memory grows, or anything failed.
+The exit status is 1 if a count is wrong, memory or replicas grow, or anything failed.
 """
 
 import argparse
@@ -208,6 +208,7 @@ class Sample:
     memory_mb: float
     file_mb: float
     records: float
+    replicas: float
     orders: int
 
 
@@ -221,7 +222,8 @@ def take_samples(
             memory_mb = metrics["process_resident_memory_bytes"] / 1e6
             file_mb = sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
             records = metrics["counter_idempotency_keys"]
-            yield Sample(minute, number, memory_mb, file_mb, records, orders)
+            replicas = metrics["counter_replicas"]
+            yield Sample(minute, number, memory_mb, file_mb, records, replicas, orders)
 
 
 def monitor(
@@ -351,13 +353,15 @@ def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
     print(f"Most keys on a node at once: {max(sample.records for sample in samples):,.0f}")
     print(f"Deletions: {workload.deletions:,}")
     print("Faults:", ", ".join(f"{count} {kind}" for kind, count in faults.result().items()))
+    max_replicas = len(nodes) + faults.result()["kills"]
+    print(f"Replicas: {last.replicas:.0f}, of at most {max_replicas} (one per node and per kill)")
     print(f"Failed calls and restarts: {len(workload.failures)}")
     print(f"Capacity rejections: {rejections.total}")
     print(f"Wrong reports: {workload.reports['wrong']} of {workload.reports.total():,}")
     print(f"Wrong counts: {mismatches} of {len(workload.expected) * len(nodes):,}")
     is_exact = flushed and not mismatches and not workload.reports["wrong"]
     print("Counts:", "EXACT" if is_exact else "WRONG")
-    is_flat = check_memory(samples, last.minute)
+    is_flat = check_memory(samples, last.minute) and last.replicas <= max_replicas
     return is_exact and is_flat and not workload.failures and not rejections.total
 
 
