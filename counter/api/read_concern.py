@@ -45,6 +45,9 @@ class Coverage(NamedTuple):
         return fields
 
 
+COMPLETE = Coverage()
+
+
 def parse_read_concern(query: Query, grant: Grant) -> ReadConcern | None:
     """Return what a read asks to wait for, if anything. Raises HttpError if that is invalid."""
     if query.keys().isdisjoint(READ_CONCERN):

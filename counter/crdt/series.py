@@ -56,8 +56,10 @@ class Series:
         incomplete, because all that came before the raise were kept for only 60.
         """
         age = self.width.index_at(now) - first
-        if age <= self.shortest_keep or age > self.keep:
-            return age <= self.keep
+        if age <= self.shortest_keep:
+            return True
+        if age > self.keep:
+            return False
         names = self.names[bisect_left(self.indexes, first) :]
         return all(age <= parse_window(name).keep for name in names)
 

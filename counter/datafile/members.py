@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from counter.membership.table import REMOVE_AFTER_S, PeerTable
+from counter.membership.view import REMOVE_AFTER_S, PeerView
 from counter.rpc.codec import from_json, to_json
 from counter.rpc.messages import Address, Id, Member, Natural
 from counter.threads import timing
@@ -25,7 +25,7 @@ class SavedMember:
     down_s: Natural = 0
 
 
-def dump_members(peers: PeerTable, peer_timeout_s: float, now: float) -> dict[str, Any]:
+def dump_members(peers: PeerView, peer_timeout_s: float, now: float) -> dict[str, Any]:
     """Return this node and its known peers, in that order, as metadata for Unix time `now`."""
     saved = [SavedMember(peers.own.id, peers.own.address)]
     for peer in peers.known():

@@ -23,8 +23,7 @@ from counter.datafile.database import (
     lock_data_file,
 )
 from counter.datafile.members import dump_members, load_members
-from counter.membership.outdated import restore_members
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.rpc.messages import Member
 from counter.store import CounterStore
 from counter.threads.waiters import Waiters
@@ -71,7 +70,7 @@ class DataWriter:
         self._store = store
         self._waiters = waiters
         self._thread = threading.Thread(target=self._run, name="data-writer", daemon=True)
-        self._peers: PeerTable | None = None
+        self._peers: PeerView | None = None
         self._is_stopping = False
         self._dirty = threading.Event()  # set when there are unsaved changes
         self._urgent = threading.Event()  # set when a thread is waiting for the next commit
@@ -133,9 +132,8 @@ class DataWriter:
         message = f"data file {event}: file=%s counters=%d windows=%d"
         log.info(message, self._config.data, counters, self._store.sizes()["windows"])
 
-    def track_members(self, peers: PeerTable) -> None:
-        """Add the saved members to a peer table, and save that table from now on."""
-        restore_members(peers, self.loaded_members)
+    def track_members(self, peers: PeerView) -> None:
+        """Save this member list from now on."""
         self._peers = peers
         self.save_members()
 

@@ -6,3 +6,10 @@ leaving.py    graceful shutdown
 handoff.py    passing a stopped node's replica to a new node
 gossiper.py   what these ask of peers.py
 """
+
+from .handoff import Handoff
+from .joining import JoinProgress
+from .leaving import Drain
+from .startup import Startup
+
+__all__ = ["Drain", "Handoff", "JoinProgress", "Startup"]

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Protocol
 
-from counter.membership.table import Peer
+from counter.membership.view import Peer
 
 
 class Gossiper(Protocol):

@@ -8,7 +8,7 @@ is merely retired.
 import contextlib
 from collections.abc import Iterable
 
-from counter.membership.table import Peer
+from counter.membership.view import Peer
 from counter.rpc.client import PeerClient
 from counter.rpc.errors import PeerError
 from counter.rpc.messages import ADOPT, HANDOFF, Empty, SpareReplicas

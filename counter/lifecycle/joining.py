@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 from counter.config import Config
 from counter.membership.seeds import Seeds
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.rpc.client import Target
 from counter.rpc.health import Rejections
 from counter.rpc.messages import SyncStatus
@@ -38,7 +38,7 @@ class JoinProgress:
 
     config: Config
     store: CounterStore
-    peers: PeerTable
+    peers: PeerView
     seeds: Seeds
     sync: SyncTable
     rejections: Rejections
@@ -84,9 +84,9 @@ class JoinProgress:
         return is_alone or elapsed_s >= self.config.join_timeout
 
     def _update_goals(self, known: list[Peer]) -> None:
-        """Aim for each peer's first status, and then for its first as a source.
+        """Take each peer's first version vector as its goal, and again once it has caught up.
 
-        Aiming for its latest status would fail, because a busy peer is always a little ahead.
+        Its latest vector would not do, because a busy peer is always a little ahead.
         """
         for peer in known:
             goal, status = self._goals.get(peer.id, UNKNOWN), self.sync.status_of(peer.id)
@@ -112,7 +112,10 @@ class JoinProgress:
         return peer.is_active and not covers(self.store.vector(), self._goals[peer.id].vector)
 
     def _rejection(self) -> str | None:
-        """Return why other nodes reject this one, unless its seeds have led to a peer anyway."""
+        """Return why this node cannot join, such as a wrong secret, or None if it can.
+
+        A rejection by one node does not matter if the seeds have led to another.
+        """
         active = [peer.target for peer in self.peers.active()]
         if self.seeds.found_addresses(active) or (active and not self.config.peers):
             return None

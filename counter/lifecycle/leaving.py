@@ -13,7 +13,7 @@ from counter.config import Config
 from counter.crdt.changes import VersionVector
 from counter.lifecycle.gossiper import Gossiper
 from counter.lifecycle.handoff import Handoff
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.sync.vectors import count_missing, covers
@@ -22,7 +22,7 @@ from counter.threads.waiters import Waiters
 
 log = logging.getLogger("counter.leaving")
 
-PATIENCE_S = 1.0  # how long to wait for a peer that the shutdown could do without
+PATIENCE_S = 1.0  # how long to wait for further peers, once one would be enough
 POLL_S = 0.05
 
 
@@ -32,7 +32,7 @@ class Drain:
 
     config: Config
     store: CounterStore
-    peers: PeerTable
+    peers: PeerView
     sync: SyncTable
     gossip: Gossiper
     handoff: Handoff

@@ -7,7 +7,7 @@ from counter.lifecycle.gossiper import Gossiper
 from counter.lifecycle.handoff import Handoff
 from counter.lifecycle.joining import JoinProgress
 from counter.membership.clocks import CheckedClock
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.sync.table import SyncTable
 from counter.threads import timing
 from counter.threads.waiters import Waiters
@@ -31,7 +31,7 @@ class Startup:
         self,
         progress: JoinProgress,
         clock: CheckedClock,
-        peers: PeerTable,
+        peers: PeerView,
         sync: SyncTable,
         gossip: Gossiper,
         handoff: Handoff,
@@ -65,8 +65,8 @@ class Startup:
     def accepts_writes(self) -> bool:
         """Return whether the node may count.
 
-        An earlier write would start a new replica although a peer has a spare one, and would
-        not know the retention of its counter.
+        A write before the end of step 2 would start a new replica although a peer has a spare one,
+        and would not know the retention of its counter.
         """
         return self._is_in_step or self.has_caught_up()
 

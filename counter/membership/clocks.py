@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from math import inf
 
 from counter.crdt.containers import Interval
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.threads.timing import Clock
 
 log = logging.getLogger("counter.clocks")
@@ -61,7 +61,7 @@ class Votes:
         return self.against > self.in_favor
 
     @property
-    def is_outvoted(self) -> bool:
+    def is_minority_or_tie(self) -> bool:
         """Whether at least half of the clocks that the node has read are against."""
         return self.against >= self.in_favor
 
@@ -76,7 +76,7 @@ class CheckedClock:
         monotonic: A clock that cannot be set and keeps running during suspend.
     """
 
-    def __init__(self, peers: PeerTable, wall: Clock, monotonic: Clock) -> None:
+    def __init__(self, peers: PeerView, wall: Clock, monotonic: Clock) -> None:
         self.wall = wall
         self.monotonic = monotonic
         self._peers = peers
@@ -102,8 +102,9 @@ class CheckedClock:
     def expirable(self) -> Interval | None:
         """Return the Unix times whose deadlines may expire now, if any.
 
-        Expiry cannot be undone. For its first PROBATION_S, a clock therefore expires only the
-        deadlines that it has run through, and not those that it may have jumped over.
+        Say a node starts at noon with a clock that says 20:00. If it trusted that clock at once,
+        it would delete what expires in the afternoon, and that cannot be undone. For its first
+        PROBATION_S, it therefore expires only what is due from 20:00 on.
         """
         now = self.wall()
         if not self.is_trusted():
@@ -141,7 +142,7 @@ class CheckedClock:
                 self._offset = self.wall() - self.monotonic()
             votes = self._votes = self._count_votes()
             match self._state:
-                case ClockState.UNCHECKED if votes.is_outvoted:
+                case ClockState.UNCHECKED if votes.is_minority_or_tie:
                     self._state = ClockState.DOUBTED
                 case ClockState.DOUBTED if votes.is_majority:
                     self._trust()

@@ -3,43 +3,32 @@
 A node stops on Friday with A and B in its data file, and starts again on Monday. Both entries are
 over a day old, and there are two possibilities:
 
-- The cluster kept running, and A left on Saturday. Nobody must start to expect A again.
+- The cluster kept running, and A left on Saturday. Nobody must start to wait for A again.
 - The whole cluster was off. A is about to start, and may have counts that this node lacks.
 
-So the node expects A and B for another day, while other nodes ignore the old entries. If it meets
-a node that has already caught up, it removes those that are not on that node's list.
+So the node lists A and B as dead for another day, while other nodes ignore the old entries. If it
+meets a node that has already caught up, it removes those that are not on that node's list.
 """
 
-from collections.abc import Iterable
 from dataclasses import replace
 
-from counter.membership.table import REMOVE_AFTER_S, Peer, PeerTable
-from counter.rpc.messages import Heartbeat, Member
-from counter.threads import timing
+from counter.membership.view import REMOVE_AFTER_S, Peer
+from counter.rpc.messages import Heartbeat
 
 
-def restore_members(table: PeerTable, members: Iterable[Member]) -> None:
-    """Add the members from a data file to the table, however old they are."""
-    now = timing.monotonic()
-    with table.editing() as peers:
-        for member in members:
-            peer = table.new_peer(member, now)
-            if peer.remove_at <= now:
-                peer = replace(peer, remove_at=now + REMOVE_AFTER_S)
-            peers[peer.id] = peer
+def with_reprieve(peer: Peer, now: float) -> Peer:
+    """Return a peer from the data file, with another day if it would be removed at once."""
+    return replace(peer, remove_at=now + REMOVE_AFTER_S) if peer.remove_at <= now else peer
 
 
-def remove_outdated_members(table: PeerTable, heartbeat: Heartbeat, newcomers: list[Peer]) -> None:
-    """Remove the peers that are over a day old and missing from a heartbeat's member list.
+def is_outdated(peer: Peer, first_heartbeat: Heartbeat, now: float) -> bool:
+    """Return whether a peer is over a day old, and the running cluster no longer lists it.
 
-    This applies only to the first heartbeat from a node, and only if that has caught up. One that
-    catches up later may have got its whole list from us.
+    Only the first heartbeat from a node can tell. One that catches up later may have got its whole
+    member list from us.
     """
-    is_first = any(peer.id == heartbeat.sender.id for peer in newcomers)
-    if not is_first or not heartbeat.piggyback.status.has_caught_up:
-        return
-    listed = {member.id for member in heartbeat.members}
-    with table.editing() as peers:
-        for peer in list(peers.values()):
-            if timing.monotonic() - peer.heard_at >= REMOVE_AFTER_S and peer.id not in listed:
-                del peers[peer.id]
+    return (
+        now - peer.heard_at >= REMOVE_AFTER_S
+        and first_heartbeat.piggyback.status.has_caught_up
+        and all(member.id != peer.id for member in first_heartbeat.members)
+    )

@@ -7,7 +7,7 @@ to start. The others are looked up every RESOLVE_INTERVAL_S, since a name can ga
 from collections.abc import Callable
 
 from counter.membership.seeds import Seeds
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.threads.workers import WorkerPool
 
 RESOLVE_INTERVAL_S = 10.0
@@ -21,7 +21,7 @@ class SeedResolver:
         on_missing: Called with each address that does not lead to a reachable peer yet.
     """
 
-    def __init__(self, seeds: Seeds, peers: PeerTable, on_missing: Callable[[str], None]) -> None:
+    def __init__(self, seeds: Seeds, peers: PeerView, on_missing: Callable[[str], None]) -> None:
         self._seeds = seeds
         self._peers = peers
         self._on_missing = on_missing

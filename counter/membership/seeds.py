@@ -61,7 +61,7 @@ class Seeds:
         """Record a failed attempt to join at an address, if that belongs to a seed."""
         with self._lock:
             if old := self._contacts.get(address):
-                # This node does not fail to respond to itself, so a balancer has led elsewhere.
+                # If it led to this node before, it must be a balancer that leads elsewhere too.
                 node_id = "" if old.node_id == self._own_id else old.node_id
                 self._contacts[address] = Contact(node_id, isinstance(error, PeerDown))
 

@@ -3,3 +3,8 @@
 prometheus.py       the exposition format, and the metrics of requests
 limit_warnings.py   which limits have made the node reject writes
 """
+
+from .limit_warnings import LimitWarnings
+from .prometheus import RequestMetrics
+
+__all__ = ["LimitWarnings", "RequestMetrics"]

@@ -9,5 +9,9 @@ class PeerDown(PeerError):
     """The connection was refused: the machine is up, but no node listens on that port."""
 
 
+class WrongNode(PeerError):
+    """A different node has responded at the address, and has declined the request."""
+
+
 class PeerRejected(PeerError):
     """The two nodes disagree on the secret, cluster name, certificates or protocol version."""

@@ -15,7 +15,7 @@ Start with the first file, and read the others as you need them:
     store.py           CounterStore: increment, value and merge
     writes.py          the options and the result of a write
     limits.py          the limits on counters and windows
-    deduplication.py   writes with an idempotency key, and the limit on keys
+    keyed_writes.py    writes with an idempotency key, and the limit on keys
 
 The rest are attributes of the store, each with one job:
 

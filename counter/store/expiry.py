@@ -11,7 +11,7 @@ from counter.crdt.containers import Interval
 from counter.crdt.state import State
 
 from .checkpoints import Checkpoints
-from .deduplication import Deduplicator
+from .keyed_writes import KeyedWrites
 from .limits import ITEMS_PER_LOCK
 
 # The maximum difference between two trusted clocks. A window is removed this long after it has
@@ -23,7 +23,7 @@ class Expiry:
     """Frees a store's expired data. Thread-safe. The arguments are the parts of the store."""
 
     def __init__(
-        self, lock: threading.Lock, state: State, keys: Deduplicator, checkpoints: Checkpoints
+        self, lock: threading.Lock, state: State, keys: KeyedWrites, checkpoints: Checkpoints
     ) -> None:
         self._lock = lock
         self._state = state
@@ -36,8 +36,8 @@ class Expiry:
         Args:
             deadlines: Data is removed if the Unix time at which it is due lies in this interval,
                 which ends at the current time.
-            acked: What every peer has applied; empty while a peer is missing. Other idempotency
-                records are kept as long as there is room, because they may reveal a duplicate.
+            acked: What every peer has applied; empty while a peer is missing. An expired record
+                that is not included stays while there is room, since it may reveal a duplicate.
         """
         has_more = True
         while has_more:
@@ -57,8 +57,8 @@ class Expiry:
     def limit_keys(self) -> None:
         """Keep within --max-idempotency-keys, for a node that cannot rely on its own clock.
 
-        Its peers keep sending records. Only a node that trusts its clock accepts a key, so it is
-        at least as late as the newest record says.
+        Its peers keep sending records, each with the time of a clock that was trusted. The true
+        time is no earlier than the newest of those, so that stands in for this node's clock.
         """
         has_more = True
         while has_more:
@@ -66,6 +66,6 @@ class Expiry:
                 has_more = self._keys.evict_excess(self._state.records.latest_accepted_at)
 
     def pop_raised_keeps(self) -> list[str]:
-        """Return the counters whose KEEP has been raised since the last call."""
+        """Return the counters whose retention (KEEP) has been raised since the last call."""
         with self._lock:
             return self._state.counters.pop_raised_keeps()

@@ -1,6 +1,7 @@
 """Resets and deletions that a client asks this node for. crdt/resets.py explains their effect.
 
-One request can take several resets, because a counter can have several stored names:
+One request can take several resets, because each window is stored as a counter of its own. For
+example, visits@1h:60/490512 is the hour that starts 490,512 hours after 1970, kept for 60 hours.
 
     reset("visits", 9)       visits to 9
     reset("visits@1h", 9)    visits@1h:60/490512 to 0, and visits@1h:400/490512 to 9, if the
@@ -8,8 +9,8 @@ One request can take several resets, because a counter can have several stored n
     delete("visits@1h")      every window to 0, and last visits@1h:60/0 to 0
 
 Only the last reset goes into the request's idempotency record. The others depend on which windows
-a node has, so a retry at another node would not match them. That is why a deletion ends with the
-first window of 1970, which is the same everywhere.
+a node has, so a retry at another node would not match them. That is why a deletion ends with
+window number 0, which is the same at every node.
 """
 
 import threading
@@ -21,7 +22,7 @@ from counter.crdt.identifiers import IncrementId, Key, Replica
 from counter.crdt.state import State
 from counter.crdt.windows import is_windowed, resolve_name
 
-from .deduplication import Deduplicator
+from .keyed_writes import KeyedWrites
 from .limits import check_reset
 from .ownership import Ownership
 from .writes import NO_OPTIONS, IncrementResult, WriteOptions
@@ -40,7 +41,7 @@ class LocalResets:
         state: State,
         config: Config,
         ownership: Ownership,
-        keys: Deduplicator,
+        keys: KeyedWrites,
         announce: Callable[[Batch], None],
     ) -> None:
         self._lock = lock
@@ -92,10 +93,10 @@ class LocalResets:
     ) -> tuple[IncrementId, bool]:
         """Apply (counter, value) pairs. Return the last id, and whether this was a replay."""
         replica, last = self._ownership.writable_replica(), batch[-1:]
-        if key and (
-            original := self._keys.find_or_reserve(replica, key, last, now, is_reset=True)
-        ):
-            return original, True
+        if key:
+            original_id = self._keys.find_or_make_room(replica, key, last, now, is_reset=True)
+            if original_id:
+                return original_id, True
         check_reset(self._config, self._state, last, now, options)
         for counter, value in batch:
             increment_id = self._state.reset(replica, counter, value, self._stable)
@@ -106,6 +107,10 @@ class LocalResets:
         return increment_id, False
 
     def mark_stable(self, acked: VersionVector) -> None:
-        """Record what every peer has applied, so that later resets need not repeat it."""
+        """Record what every peer has applied.
+
+        A reset normally repeats what earlier resets of its counter have erased, in case a peer
+        has missed them. It can leave out those that every peer has.
+        """
         with self._lock:
             self._stable.update(acked)

@@ -68,8 +68,9 @@ class PartialDeltas:
         elif pages is None or pages.page_end != page.after:
             return None  # the page would leave a gap
         if page.through < pages.through:
-            # The earlier pages came from a newer snapshot, in which "visits" had moved to the
-            # end. In this page's snapshot, it may be at the start. We would never receive it.
+            # This page is from an older snapshot than the earlier ones. A counter that was written
+            # in between is near the start of the old snapshot and at the end of the new one, so
+            # the new start plus the old end would lack it.
             return None
         pages.extend(page)
         if pages.page_end < pages.through:

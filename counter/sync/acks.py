@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from counter.crdt.identifiers import IncrementId, Replica
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.threads.waiters import Waiters
@@ -20,7 +20,7 @@ class Acks:
     """Blocks a request's thread until peers have acknowledged its write. Thread-safe."""
 
     store: CounterStore
-    peers: PeerTable
+    peers: PeerView
     sync: SyncTable
     waiters: Waiters
     push_now: Callable[[Iterable[Peer]], None]

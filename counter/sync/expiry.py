@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from counter.crdt.changes import VersionVector
 from counter.membership.clocks import CheckedClock
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.sync.vectors import covers, intersect
@@ -23,7 +23,7 @@ class ExpirySweeper:
     """Removes old windows and idempotency records. For one thread."""
 
     store: CounterStore
-    peers: PeerTable
+    peers: PeerView
     sync: SyncTable
     clock: CheckedClock
     _goals: dict[str, VersionVector] = field(default_factory=dict)  # keyed by peer id

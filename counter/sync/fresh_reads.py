@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from counter.membership.seeds import Seeds
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.store import CounterStore
 from counter.sync.table import SyncTable
 from counter.sync.vectors import covers
@@ -30,7 +30,7 @@ class FreshReads:
     """Blocks a request's thread until this node has caught up with its peers. Thread-safe."""
 
     store: CounterStore
-    peers: PeerTable
+    peers: PeerView
     seeds: Seeds
     sync: SyncTable
     waiters: Waiters

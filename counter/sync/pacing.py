@@ -3,7 +3,7 @@
 import threading
 from math import inf
 
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.threads import timing
 
 PAUSE_PER_WRITE_S = 0.002
@@ -19,7 +19,7 @@ class PushPacer:
     immediately, but a busy node with two peers collects writes for up to 50 ms.
     """
 
-    def __init__(self, peers: PeerTable) -> None:
+    def __init__(self, peers: PeerView) -> None:
         self._peers = peers
         self._has_writes = threading.Event()
         self._stopped = threading.Event()

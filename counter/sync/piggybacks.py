@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from counter.membership.clocks import CheckedClock
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.rpc.messages import Heartbeat, Piggyback
 from counter.sync.table import SyncTable
 from counter.threads import timing
@@ -21,7 +21,7 @@ class Piggybacks:
         reconcile: Called with the sender once its version vector has been recorded.
     """
 
-    peers: PeerTable
+    peers: PeerView
     sync: SyncTable
     clock: CheckedClock
     reconcile: Callable[[Peer], None]

@@ -9,7 +9,7 @@ import threading
 from dataclasses import dataclass, replace
 from math import inf
 
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.rpc.messages import Page, SyncStatus
 from counter.store import CounterStore
 from counter.sync.vectors import count_missing, covers, union
@@ -50,7 +50,7 @@ class SyncTable:
         is_stopping: Whether it has begun to shut down. Likewise.
     """
 
-    def __init__(self, store: CounterStore, peers: PeerTable, waiters: Waiters) -> None:
+    def __init__(self, store: CounterStore, peers: PeerView, waiters: Waiters) -> None:
         self.has_caught_up = False
         self.is_stopping = False
         self._store = store

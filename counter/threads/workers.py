@@ -6,10 +6,12 @@ import threading
 from collections.abc import Callable, Iterator
 from math import inf
 
+from counter.system.logs import ThrottledLog
 from counter.system.process import FATAL_ERRORS
 from counter.threads import timing
 
 log = logging.getLogger("counter.workers")
+throttled_log = ThrottledLog(log, timing.monotonic)
 
 JOIN_TIMEOUT_S = 0.1  # a worker that is waiting for DNS or a hung peer cannot be interrupted
 
@@ -65,6 +67,7 @@ class WorkerPool:
         except RuntimeError:  # the process is out of threads, so the next submit() tries again
             with self._has_work:
                 self._threads.remove(thread)
+            throttled_log.warning("cannot start a thread: pool=%s", self._name)
 
     def wait_until_idle(self, timeout_s: float) -> None:
         """Wait until the tasks that are running or due now have finished, or until a timeout."""

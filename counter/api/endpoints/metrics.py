@@ -15,7 +15,7 @@ from counter.config import Config
 from counter.datafile.writer import DataWriter
 from counter.http.messages import Response
 from counter.membership.clocks import CheckedClock
-from counter.membership.table import PeerTable
+from counter.membership.view import PeerView
 from counter.monitoring.prometheus import CONTENT_TYPE, RequestMetrics, format_metric, labels
 from counter.reports.totals import Report
 from counter.rpc.health import Traffic
@@ -42,7 +42,7 @@ class Metrics:
     config: Config
     store: CounterStore
     writer: DataWriter | None
-    peers: PeerTable
+    peers: PeerView
     sync: SyncTable
     clock: CheckedClock
     traffic: Traffic

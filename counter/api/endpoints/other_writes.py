@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from counter.api.parameters import parse_amount, parse_batch, parse_id
+from counter.api.parameters import parse_amount, parse_id
 from counter.api.router import Request
 from counter.api.write_concern import WRITE_CONCERN, Confirmations
 from counter.api.writes import WriteParser, render_result, render_write
@@ -28,10 +28,8 @@ class OtherWrites:
 
     def increment_many(self, request: Request) -> Response:
         """POST /increments: add amounts to several counters atomically."""
-        amounts = parse_batch(request.body)
-        request.grant.check_batch(amounts)
-        write = self.parser.parse_write(request, amounts)
-        result = self.store.increment_many(amounts, write.now, write.key, write.options)
+        write = self.parser.parse_batch(request)
+        result = self.store.increment_many(write.amounts, write.now, write.key, write.options)
         self.push_soon()
         confirmation = self.confirmations.wait(write.concern, result.id)
         return render_result(result, {"counts": result.values}, confirmation)
@@ -39,17 +37,17 @@ class OtherWrites:
     def reset(self, request: Request) -> Response:
         """POST /reset/NAME: set a counter, or one of its windows, to a value."""
         value = parse_amount(request.body, request.query, "to", default=0, allow_zero=True)
-        write = self.parser.parse_write(request, [request.name], needs_counts=True)
-        result = self.store.resets.reset(request.name, value, write.now, write.key, write.options)
+        write = self.parser.parse_reset(request, value)
+        result = self.store.resets.reset(write.name, value, write.now, write.key, write.options)
         self.push_soon()
-        return render_write(result, self.confirmations.wait(write.concern, result.id))
+        return render_write(write, result, self.confirmations.wait(write.concern, result.id))
 
     def delete(self, request: Request) -> Response:
         """DELETE /count/NAME: delete a counter, with all of its windows."""
-        write = self.parser.parse_write(request, [request.name], needs_counts=True)
-        result = self.store.resets.delete(request.name, write.now, write.key)
+        write = self.parser.parse_reset(request, value=0)
+        result = self.store.resets.delete(write.name, write.now, write.key)
         self.push_soon()
-        return render_write(result, self.confirmations.wait(write.concern, result.id))
+        return render_write(write, result, self.confirmations.wait(write.concern, result.id))
 
     def show_increment(self, request: Request) -> Response:
         """GET /increments/ID: report whether this node has applied a write."""

@@ -1,7 +1,7 @@
 """Handlers that read many counters at once. counter/reports does the arithmetic."""
 
 import heapq
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from itertools import islice
 
 from counter.api import parameters, periods
@@ -24,14 +24,14 @@ LISTING = (*REPORT, "start", "limit", "order", "format")
 DEFAULT_LIMIT = 100
 
 
-@dataclass(frozen=True)
 class Reports:
-    """The handlers. `pacer` slows them down while clients are incrementing."""
+    """The handlers. They slow down while clients are incrementing."""
 
-    store: CounterStore
-    barrier: ReadBarrier
-    readiness: Readiness
-    pacer: Pacer
+    def __init__(self, store: CounterStore, barrier: ReadBarrier, readiness: Readiness) -> None:
+        self._store = store
+        self._barrier = barrier
+        self._readiness = readiness
+        self._pacer = Pacer(lambda: store.accepted)
 
     def list_counts(self, request: Request) -> Response:
         """GET /counts: return a page of counters by name, the largest counters, or CSV."""
@@ -66,17 +66,17 @@ class Reports:
 
     def list_kinds(self, request: Request) -> Response:
         """GET /kinds: list the values of `window` under a prefix, and their retention."""
-        joining = self.barrier.wait(None).to_fields()
-        counters = self.store.copy_counters(_list_prefixes(request))
-        return json_response({"kinds": count_kinds(self.pacer.pace(counters)), **joining})
+        joining = self._barrier.wait(None).to_fields()
+        counters = self._store.copy_counters(_list_prefixes(request))
+        return json_response({"kinds": count_kinds(self._pacer.pace(counters)), **joining})
 
     def list_segments(self, request: Request) -> Response:
         """GET /segments: group the counters under a prefix by their next segment."""
         query = request.query
         limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or DEFAULT_LIMIT
-        joining = self.barrier.wait(None).to_fields()
-        counters = self.store.copy_counters(_list_prefixes(request))
-        segments = find_segments(self.pacer.pace(counters), parameters.parse_prefix(query))
+        joining = self._barrier.wait(None).to_fields()
+        counters = self._store.copy_counters(_list_prefixes(request))
+        segments = find_segments(self._pacer.pace(counters), parameters.parse_prefix(query))
         largest = heapq.nsmallest(limit, segments, key=lambda each: (-each.counters, each.name))
         fields = {"segments": list(map(asdict, largest)), "omitted": len(segments) - len(largest)}
         return json_response(fields | joining)
@@ -89,11 +89,11 @@ class Reports:
         prefixes = _list_prefixes(request)
         kind = periods.parse_kind(query)
         period = periods.parse_period(query)
-        fields = self.barrier.wait(parse_read_concern(query, request.grant)).to_fields()
-        counters = self.store.copy_counters(prefixes, start, limit)
-        report = Report(counters, kind, period, self.readiness.now(), self.pacer.pace)
+        fields = self._barrier.wait(parse_read_concern(query, request.grant)).to_fields()
+        counters = self._store.copy_counters(prefixes, start, limit)
+        report = Report(counters, kind, period, self._readiness.now(), self._pacer.pace)
         if report.has_windows:
-            self.readiness.reject_doubted_clock()
+            self._readiness.reject_doubted_clock()
         if period:
             fields["incomplete"] = report.count_incomplete()
         return report, fields
@@ -102,7 +102,7 @@ class Reports:
         """Stream a report as CSV, framed so that a client notices if it is cut short."""
         if not request.query.keys().isdisjoint(("start", "limit", "order")):
             raise HttpError(400, "CSV has every match in name order: omit start, limit and order")
-        self.readiness.require_joined()  # CSV has no place for the "joining" flag
+        self._readiness.require_joined()  # CSV has no place for the "joining" flag
         report, _ = self._create_report(request)
         request.connection.reserve_stream(is_anonymous=not request.grant.token_hash)
         headers: Headers = (("Counter-Incomplete", str(report.count_incomplete())),)

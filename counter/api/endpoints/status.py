@@ -1,5 +1,6 @@
 """Handlers that describe the node: its peers, its health and its time."""
 
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
 
 from counter import __version__
@@ -10,7 +11,7 @@ from counter.api.router import Request
 from counter.datafile.writer import DataWriter
 from counter.http.messages import HttpError, Response, json_response
 from counter.membership.clocks import CheckedClock
-from counter.membership.table import Peer, PeerTable
+from counter.membership.view import Peer, PeerView
 from counter.monitoring.limit_warnings import LimitWarnings
 from counter.security.tokens import Needs
 from counter.store import CounterStore
@@ -25,7 +26,8 @@ class NodeStatus:
     cluster_name: str
     store: CounterStore
     writer: DataWriter | None
-    peers: PeerTable
+    peers: PeerView
+    forget: Callable[[str], bool]  # takes a dead peer's id
     sync: SyncTable
     clock: CheckedClock
     readiness: Readiness
@@ -73,7 +75,7 @@ class NodeStatus:
 
     def forget_peer(self, request: Request) -> Response:
         """POST /peers/ID/forget: treat a dead peer as if it had left."""
-        if not self.peers.forget(request.name):
+        if not self.forget(request.name):
             raise HttpError(404, "no dead peer has this id; GET /peers lists them")
         return json_response({"id": request.name, "state": "left"})
 

@@ -1,12 +1,13 @@
 """What a write with an idempotency key does, and the limit on stored keys.
 
-A keyed write calls find_or_reserve() before it counts, and remember() afterwards. crdt/keys.py and
-crdt/sessions.py explain how the records reveal a retry.
+A keyed write leaves a *record* of its key and amounts. It calls find_or_make_room() before it
+counts, and remember() afterwards. crdt/keys.py explains how a record reveals a retry, and
+crdt/sessions.py how a client can number its requests so that it needs only one record.
 
 Say --max-idempotency-keys is 1,000,000, and the table is full:
 
-    1. A new key first *evicts* records whose TTL has passed. Normally those would stay for a grace
-       period, and until every peer has them.
+    1. A new key first *evicts* records whose TTL has passed. Normally those would stay for up to
+       another TTL, and until every peer has them.
     2. If no record has expired, the write is rejected. A replay still succeeds.
     3. A peer's records are never rejected, so they can take the table over the limit. The periodic
        sweep then evicts expired records in the same way.
@@ -26,7 +27,7 @@ from .checkpoints import Checkpoints
 from .limits import ITEMS_PER_LOCK
 
 
-class Deduplicator:
+class KeyedWrites:
     """Makes a client's retries count once. Callers hold the store's lock.
 
     Args:
@@ -42,7 +43,7 @@ class Deduplicator:
         self._max_size = max_keys
         self._max_long_lived_size = max_keys / 2
 
-    def find_or_reserve(
+    def find_or_make_room(
         self, replica: Replica, key: Key, batch: Batch, now: float, is_reset: bool = False
     ) -> IncrementId | None:
         """Return the id of a request's earlier attempt, or else make room for its record.
@@ -54,7 +55,7 @@ class Deduplicator:
         no_id_yet = (replica, 0)
         request = _new_record(no_id_yet, key, batch, now, is_reset)
         original = self._records.find_original(request)
-        if original is None and key.alias:
+        if original is None and key.alias:  # how version 3.0 would have stored the same key
             original = self._records.find_original(request._replace(key=key.alias))
         if original:
             return original.id
