@@ -46,7 +46,8 @@ class Reports(abc.ABC):
 
     A report raises `Refused` rather than return a wrong number: if a bound of the period cuts
     through a window, or if the period starts before the longest retention among the matches. If
-    only some matches do not reach back that far, it logs a warning.
+    only some matches do not reach back that far, it logs a warning. A counter whose windows have
+    all expired no longer exists, and is left out without one.
     """
 
     @abc.abstractmethod

@@ -1,7 +1,8 @@
 """Reports: sums, rankings and rows over a period, computed from a copy of the counters.
 
-A report is never silently wrong. If the stored windows cannot answer a question exactly, it
-raises Unanswerable with a message that says what would work.
+If the stored windows cannot answer a question exactly, a report raises Unanswerable with a message
+that says what would work, or counts the counters that are incomplete. The exception is a counter
+whose windows have all expired: it no longer exists, so no report can tell that it is missing.
 """
 
 import heapq
