@@ -61,7 +61,7 @@ def test_repeated_import_says_what_it_skipped(run, load):
     for options in ([], ["--add"]):
         status, output, _ = load(*lines, options=options)
         assert status == 0
-        assert "rows skipped: 2 (already imported from this file)" in output
+        assert "rows skipped: 2 (already imported from this file" in output
     assert run("ls", "again/").stdout == "again/a\t10\nagain/b@1d:400\t21\n"
 
 
@@ -109,7 +109,16 @@ def test_token_can_import_under_its_prefix_without_changing_sums(run, load, tmp_
         assert run("sum", "shop/", "--last", 7).stdout == "7\n"
 
 
-def test_documented_command_extends_earlier_windows(run, counter_node, monkeypatch):
+def test_token_can_keep_progress_outside_its_prefix(run, load, tmp_path, monkeypatch):
+    tokens = write_private(tmp_path / "tokens", "write shop shop/\nwrite shop .imports/")
+    with run_node("--token-file", tokens) as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        monkeypatch.setenv("COUNTER_TOKEN", "shop")
+        load(f"shop/a@1d,{TODAY},7")
+        assert run("sum", "shop/").stdout == "7\n"
+
+
+def test_documented_command_extends_earlier_windows(run, counter_node, monkeypatch, tmp_path):
     monkeypatch.setenv("COUNTER_SERVERS", counter_node)
     run("incr", "views/home@1d:60", 700, "--at", TODAY - timedelta(50))
     run("incr", "views/home@1d:400", 3)
@@ -118,13 +127,23 @@ def test_documented_command_extends_earlier_windows(run, counter_node, monkeypat
     assert requests.get(report).json()["incomplete"] == 2
     [command] = re.findall(r"^counter export .*", API_REFERENCE.read_text(), re.MULTILINE)
     command = command.replace("counter ", f"{shlex.quote(sys.executable)} -m counter_client ")
-    subprocess.run(command, shell=True, check=True)
+    failing_export = command.replace("--fresh", "--at never")
+    assert subprocess.run(failing_export, shell=True, cwd=tmp_path, check=False).returncode == 1
+    subprocess.run(command, shell=True, cwd=tmp_path, check=True)
     assert requests.get(report).json().items() >= {"total": 723, "incomplete": 0}.items()
+
+
+def test_export_of_an_incomplete_period_fails(run):
+    run("incr", "partial/long@1d:400")
+    run("incr", "partial/short@1d:7")
+    assert run("export", "partial/", "--last", 7).status == 0
+    status, output, _ = run("export", "partial/", "--last", 30)
+    assert (status, output) == (1, "")
 
 
 def test_long_import_shows_progress(load, monkeypatch):
     monkeypatch.setattr("counter_client.cli.transfer.PROGRESS_INTERVAL_S", 0)
-    assert "imported 998 of 1,200 rows" in load(*(f"long/{n},1" for n in range(1200))).stderr
+    assert "imported 997 of 1,200 rows" in load(*(f"long/{n},1" for n in range(1200))).stderr
 
 
 def test_import_does_not_fill_the_key_table(load):
@@ -161,6 +180,15 @@ def test_rows_older_than_the_longest_retention_are_skipped(run, load):
     assert run("get", "old@1d", "--last", 101).stdout == "11\n"
 
 
+def test_set_adds_the_rows_that_were_too_old(run, load):
+    lines = [f"raised@1d:7,{TODAY - timedelta(days)},10" for days in (30, 1)]
+    assert "with --set" in load(*lines).stderr
+    run("incr", "raised@1d:100")
+    assert "too old at the time" in load(*lines).stdout
+    load(*lines, options=["--set"])
+    assert run("get", "raised@1d", "--last", 31).stdout == "21\n"
+
+
 @pytest.fixture
 def interrupt(load, monkeypatch):
     """A function that imports the given lines, but loses the response to the first batch."""
@@ -183,7 +211,7 @@ def interrupt(load, monkeypatch):
 def test_interrupted_import_resumes(run, load, interrupt):
     lines = [f"part/{number},1" for number in range(1200)]
     interrupt(*lines)
-    assert "rows imported: 202 (total count: 202)\nrows skipped: 998" in load(*lines).stdout
+    assert "rows imported: 203 (total count: 203)\nrows skipped: 997" in load(*lines).stdout
     assert run("sum", "part/").stdout == "1200\n"
 
 
@@ -203,6 +231,52 @@ def test_set_completes_an_interrupted_import(run, load, interrupt):
     assert run("get", "completed@1d", "--last", 2).stdout == "10\n"
 
 
+def test_file_that_was_set_is_not_added_again(run, load):
+    load("settled,5", options=["--set"])
+    load("settled,5", options=["--add"])
+    assert run("get", "settled").stdout == "5\n"
+
+
+def test_only_set_completes_an_interrupted_set(run, load, interrupt, monkeypatch):
+    def fail(*_, **__):
+        raise MayHaveCounted("no response")
+
+    lines = [f"unset@1d,{day},5" for day in (YESTERDAY, TODAY)]
+    interrupt(*lines)
+    with monkeypatch.context() as patch:
+        patch.setattr(Counters, "reset", fail)
+        assert load(*lines, options=["--set"]).status == 75
+    assert load(*lines).status == load(*lines, options=["--add"]).status == 1
+    load(*lines, options=["--set"])
+    assert load(*lines).status == 0
+    assert run("get", "unset@1d", "--last", 2).stdout == "10\n"
+
+
+@pytest.mark.parametrize("batches_before", [0, 1, 2, 3])
+def test_batch_that_arrives_twice_is_detected(run, load, monkeypatch, batches_before):
+    name = f"twice{batches_before}@1d"
+    lines = [f"{name},{TODAY - timedelta(days)},{days}" for days in (1, 2, 4, 8)]
+    increment_many = Counters.increment_many
+    sent = []
+
+    def repeat_the_first_batch(counters, amounts, at):
+        sent.append((amounts, at))
+        increment_many(counters, amounts, at=at)
+        if len(sent) == batches_before + 1:
+            increment_many(counters, sent[0][0], at=sent[0][1])
+            raise MayHaveCounted("no response")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Counters, "increment_many", repeat_the_first_batch)
+        load(*lines)
+    status, _, errors = load(*lines, options=["--add"])
+    assert status == 1
+    assert "counted twice" in errors
+    load(*lines, options=["--set"])
+    assert load(*lines).status == 0
+    assert run("get", name, "--last", 9).stdout == "15\n"
+
+
 def test_import_stops_at_a_batch_that_was_lost(run, load, monkeypatch):
     lines = [f"lost@1d,{day},5" for day in (YESTERDAY, TODAY)]
     with monkeypatch.context() as patch:
@@ -218,7 +292,7 @@ def test_import_that_fills_the_node_says_how_far_it_got(load):
         status, _, errors = load(*lines, options=["--servers", url])
     assert status == 75
     assert "--max-counters" in errors
-    assert "stopped after importing 998 of 1,200 rows" in errors
+    assert "stopped after importing 997 of 1,200 rows" in errors
     assert "to retry safely, run: counter import" in errors
 
 
@@ -238,6 +312,7 @@ def test_simultaneous_imports_count_once(run, load, monkeypatch):
 def test_import_reports_every_invalid_line(run, load):
     invalid = ["a,x", "b,", "c,1.5", "d", ",1", "e@1d,1", f"f,{TODAY},1", "g@1d,2026-11,1"]
     invalid += ["h@1d,2999-01-01,1", "i@1d,2026-11-03 10:00,1", "k@12mo,2026,1"]
+    invalid += ["l@1d,20261103,1", "m@1mo,202610,1"]
     status, output, errors = load(*invalid, "ok,1", "a/../b,3", f"j@1d:9999,{TODAY},1")
     assert (status, output) == (1, "")
     assert len(re.findall(r"^line \d+", errors, re.MULTILINE)) == len(invalid)

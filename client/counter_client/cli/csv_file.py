@@ -3,6 +3,7 @@
 import csv
 import hashlib
 import io
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from functools import lru_cache
@@ -14,6 +15,7 @@ from ..times import DAY_S, is_future, parse_span
 HEADER = ["name", "start", "count"]
 SHORT_HEADER = ["name", "count"]
 MAX_AMOUNT = 2**53 - 1
+COMPACT_DATE = re.compile(r"[0-9]{4,8}(\.[0-9]+)?")  # it would be read as a Unix time before 1974
 
 
 class Row(NamedTuple):
@@ -106,8 +108,8 @@ def parse_line(cells: list[str], now: float) -> tuple[str, int | None, int]:
 @lru_cache(maxsize=4096)
 def parse_start(text: str, spec: WindowSpec, now: float) -> int:
     """Return the start of the window that a line's time falls in. Raises ValueError."""
-    if len(text) == len("2026") and text.isdecimal():  # it would be read as a Unix time in 1970
-        raise ValueError(f"START cannot be a year; write its first month, {text}-01")
+    if COMPACT_DATE.fullmatch(text):
+        raise ValueError("START needs hyphens, as in 2026-11-03, or 2026-01 for a year or a month")
     span = parse_span(text)
     start = spec.start(span[0])
     if spec.start(span[-1]) != start:

@@ -1,8 +1,10 @@
 """Writes the rows of a CSV file to the cluster, each of them once.
 
-Every batch of rows also adds to the file's progress counter, `.imports/DIGEST/rows`. A batch is
-atomic, so this counter says exactly where a later run must continue, however late that is. Its
-negative goes to `.imports/DIGEST/balance`, so that the two never change a sum.
+Every batch of rows also updates the file's progress counters, under `.imports/DIGEST/`. A batch is
+atomic, so `rows` says where a later run must continue, however late that is. If two runs send the
+same batch, `checksum` no longer matches `rows`. `balance` makes the three add up to 0.
+
+Keys derived from the file would prevent duplicates, but a large file would fill the key table.
 """
 
 import os.path
@@ -17,17 +19,21 @@ from ..times import Time, is_future
 from .csv_file import MAX_AMOUNT, CsvFile, Row
 
 PROGRESS_PREFIX = ".imports/"
+CHECKSUM_MODULUS = 9973  # a prime
+UNKNOWN = -1  # the number of imported rows, if some may be missing or have been counted twice
 
 
 def check_names(counters: Counters, file: CsvFile, writable: tuple[str, ...]) -> Iterator[str]:
     """Yield a message for each name that the cluster would reject."""
-    one_per_suffix = {name.partition("@")[1:]: name for name in file.names}
+    checked_suffixes = set()
     for name in file.names:
         base = name.partition("@")[0]
+        suffix = name.removeprefix(base)
         is_unusual = not base or escape_name(base) != base
         if not name.startswith(writable):
             yield f"{name}: your token may not write to this counter"
-        elif is_unusual or name == one_per_suffix[name.partition("@")[1:]]:
+        elif is_unusual or suffix not in checked_suffixes:
+            checked_suffixes.add(suffix)
             try:
                 counters.count(name)
             except Refused as error:
@@ -44,8 +50,8 @@ class Importer:
         now: The cluster's Unix time.
 
     Attributes:
-        progress_prefix: Where the file's progress counter is.
-        done: The number of rows that have been imported, including by earlier runs.
+        progress_prefix: Where the file's progress counters are.
+        done: The number of rows that have been imported, including by earlier runs, or UNKNOWN.
         conflicts: The (series name, start) of each row that already has a count.
     """
 
@@ -57,9 +63,10 @@ class Importer:
         self._now = now
         own_prefix = ""
         if not PROGRESS_PREFIX.startswith(writable):
-            own_prefix = next(filter(min(file.names).startswith, writable))
+            first_name = min(file.names)
+            own_prefix = next(prefix for prefix in writable if first_name.startswith(prefix))
         self.progress_prefix = f"{own_prefix}{PROGRESS_PREFIX}{file.digest}/"
-        self.done = self._read_progress()
+        self.done = self._read_done()
         self.conflicts: set[tuple[str, int | None]] = set()
 
         listed: dict[str, str] = {}  # maps the names of existing counters to their series names
@@ -80,39 +87,52 @@ class Importer:
 
     def add(self, rows: list[Row]) -> Iterator[int]:
         """Add rows that come after `done`, and yield the size of each batch once it is safe."""
+        reserved = dict.fromkeys(self._progress(0), -MAX_AMOUNT)
         for start, group in groupby(rows, key=lambda row: row.start):
             by_name = {self._full_name(row): row for row in group}
             amounts = ((name, row.amount) for name, row in by_name.items())
-            for batch in pack_batches(amounts, reserved=self._progress(MAX_AMOUNT)):
+            for batch in pack_batches(amounts, reserved):
                 last_row = by_name[list(batch)[-1]]
                 self._add_batch(batch, self._event_time(start), last_row.number)
                 yield len(batch)
+        if self._read_done() == UNKNOWN:
+            raise MayHaveCounted("another import of this file has interfered with this one")
 
     def _add_batch(self, amounts: dict[str, int], at: Time | None, done: int) -> None:
-        batch = amounts | self._progress(done - self.done)
+        batch = amounts | subtract(self._progress(done), self._progress(self.done))
         self._counters.increment_many(batch, at=at)
-        # Going on after a lost or duplicated batch would make the progress counter meaningless.
-        progress = self._read_progress()
+        progress = self._counters.count(f"{self.progress_prefix}rows", fresh=True)
         if progress > done:
             self._counters.increment_many({name: -n for name, n in batch.items()}, at=at)
-            raise MayHaveCounted("another import of this file is running; let it finish")
+            raise MayHaveCounted("another import of this file has added rows; let it finish")
         if progress < done:
             raise MayHaveCounted("the last rows did not arrive; a node may have restarted")
         self.done = done
 
     def set(self, rows: list[Row]) -> Iterator[int]:
         """Replace the count of each row's counter or window, and yield 1 after each."""
-        if 0 < self.done < len(self._file):  # or resuming it later would add the rest on top
-            self._counters.increment_many(self._progress(len(self._file) - self.done))
+        self._set_progress(UNKNOWN)  # if this run is interrupted, only --set can complete it
         for row in rows:
             self._counters.reset(self._full_name(row), row.amount, at=self._event_time(row.start))
             yield 1
+        self._set_progress(len(self._file))
 
-    def _read_progress(self) -> int:
-        return self._counters.count(f"{self.progress_prefix}rows", fresh=True)
+    def _read_done(self) -> int:
+        stored = self._read_progress()
+        rows = stored[f"{self.progress_prefix}rows"]
+        return rows if stored == self._progress(rows) else UNKNOWN
+
+    def _read_progress(self) -> dict[str, int]:
+        return self._progress(0) | dict(self._counters.counts(self.progress_prefix, fresh=True))
+
+    def _set_progress(self, rows: int) -> None:
+        self._counters.increment_many(subtract(self._progress(rows), self._read_progress()))
 
     def _progress(self, rows: int) -> dict[str, int]:
-        return {f"{self.progress_prefix}rows": rows, f"{self.progress_prefix}balance": -rows}
+        """Return the values of the progress counters once the first `rows` rows are imported."""
+        checksum = rows**2 % CHECKSUM_MODULUS  # a linear one would still match after a duplicate
+        values = {"rows": rows, "checksum": checksum, "balance": -rows - checksum}
+        return {self.progress_prefix + name: value for name, value in values.items()}
 
     def _full_name(self, row: Row) -> str:
         return row.name if row.start is None else f"{row.name}:{self._keeps[row.name]}"
@@ -122,6 +142,11 @@ class Importer:
         if start is not None and is_future(range(start, start + 1), self._now):
             return datetime.fromtimestamp(start, timezone.utc).date()
         return start
+
+
+def subtract(new: dict[str, int], old: dict[str, int]) -> dict[str, int]:
+    """Return the increments that take counters from their old values to the new ones."""
+    return {name: new[name] - old[name] for name in new if new[name] != old[name]}
 
 
 def choose_keeps(in_file: dict[str, str], listed: dict[str, str]) -> dict[str, int]:

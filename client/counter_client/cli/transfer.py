@@ -11,9 +11,10 @@ from typing import Any, BinaryIO
 import click
 
 from ..names import escape_formulas
+from ..reports import PERIOD_OPTIONS
 from ..times import format_timestamp
 from .csv_file import HEADER, CsvFile, Row
-from .importer import Importer, check_names
+from .importer import UNKNOWN, Importer, check_names
 from .options import ExitStatus, Invocation, report, tolerate_output_errors
 from .reads import ReadCommand, prefix_argument, window_option
 
@@ -26,14 +27,20 @@ LARGE_FILE_BYTES = 5_000_000  # takes more than a moment to read
 @prefix_argument
 @window_option
 @click.pass_obj
-def export_counts(invocation: Invocation, /, prefix: str, **options: Any) -> None:
+def export_counts(invocation: Invocation, /, prefix: str, **options: Any) -> int:
     """Print counters as CSV, with a row for each window."""
-    rows = invocation.connect().rows(prefix, **options)
+    counters = invocation.connect()
+    has_period = any(options[option] for option in PERIOD_OPTIONS)
+    if has_period and counters.sum(prefix, **options).incomplete:
+        report("nothing was exported; part of the period has expired, so narrow it or the prefix")
+        return ExitStatus.REFUSED
+    rows = counters.rows(prefix, **options)
     writer = csv.writer(sys.stdout, lineterminator="\n")
     writer.writerow(HEADER)
     for name, start, count in rows:
         writer.writerow([escape_formulas(name), format_timestamp(start) if start else "", count])
     sys.stdout.flush()
+    return ExitStatus.OK
 
 
 @click.command("import")
@@ -47,8 +54,8 @@ def import_counts(
 ) -> int:
     """Load a CSV file of NAME,START,COUNT or NAME,COUNT rows.
 
-    Each row is added once, so it is safe to run the same import again. If a row's counter or
-    window already has a count, nothing is imported unless you choose --add or --set.
+    Running it again skips the rows already added, if the file and the token's prefixes are the
+    same. If a row's counter or window already has a count, you must choose --add or --set.
     """
     if add and replace:
         raise click.UsageError("choose either --add or --set")
@@ -68,6 +75,10 @@ def import_counts(
 
     importer = Importer(counters, file, writable, now)
     skipped = 0 if replace else importer.done
+    if skipped == UNKNOWN:
+        report("rows of this file may be missing or counted twice: imports of it overlapped, or")
+        report("--set was interrupted; use --set to replace their counts with those in the file")
+        return ExitStatus.REFUSED
     rows = select_rows(importer, file, skipped, keep_zeros=replace)
     if not (add or replace):
         if conflicts := [row for row in rows if (row.name, row.start) in importer.conflicts]:
@@ -82,8 +93,9 @@ def import_counts(
         click.echo(f"rows {verb}: {len(rows):,} (total count: {sum(r.amount for r in rows):,})")
         if skipped:
             command = shlex.join(["counter", "delete", "--prefix", importer.progress_prefix])
-            click.echo(f"rows skipped: {skipped:,} (already imported from this file)")
-            click.echo(f"to import them again, use --set, or first run: {command}")
+            reason = "already imported from this file, or too old at the time"
+            click.echo(f"rows skipped: {skipped:,} ({reason})")
+            click.echo(f"use --set to replace their counts; to add again, first run: {command}")
     return ExitStatus.OK
 
 
@@ -96,7 +108,8 @@ def select_rows(importer: Importer, file: CsvFile, skipped: int, keep_zeros: boo
             (expired if importer.is_expired(row) else rows).append(row)
     if expired:
         report(f"skipping {len(expired):,} of {len(file):,} rows as too old")
-        report(f"to keep more history, use a longer KEEP, such as {expired[0].name}:1000")
+        report(f"to keep them, write a longer KEEP in the file, such as {expired[0].name}:1000,")
+        report("and import it with --set; --add would count the other rows a second time")
     return rows
 
 
