@@ -25,8 +25,7 @@ class Subscriptions:
     def add(self, callback: Callback, name: str = ANY_COUNTER) -> None:
         """Call `callback` once, on the next change to `name` or, by default, to anything.
 
-        It runs under the store's lock, so it should do no more than set an event. A subscriber
-        to `name` must also poll, because only the last page of a long delta is announced.
+        It runs under the store's lock, so it should do no more than set an event.
         """
         with self._lock:
             self.callbacks.setdefault(_topic(name), set()).add(callback)

@@ -46,3 +46,12 @@ def test_unsubscribed_callback_is_not_called():
     store.subscriptions.remove(callback, "a")
     store.increment("a", 1, NOW)
     callback.assert_not_called()
+
+
+def test_subscriber_is_called_for_a_counter_on_an_early_page():
+    store, peer = create_pair()
+    peer.increment_many(dict.fromkeys("abcdef", 1), NOW)
+    callback = Mock()
+    store.subscriptions.add(callback, "a")
+    send_changes(peer, store, limit=2)
+    callback.assert_called_once()
