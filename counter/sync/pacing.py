@@ -43,7 +43,7 @@ class PushPacer:
         return not self._stopped.is_set()
 
     def hold_back(self) -> None:
-        """Start no new round for a moment, which leaves room for pushes that clients wait for."""
+        """Lengthen the next pause, which leaves room for the pushes that clients wait for."""
         self._pause_ends_at = max(self._pause_ends_at, timing.monotonic() + HOLD_BACK_S)
 
     def stop(self) -> None:
