@@ -144,7 +144,9 @@ def test_access_log_example(counter_node):
     rng = random.Random(0)
     views = [(day(rng.randrange(3)), path) for n, path in enumerate(paths) for _ in range(20 - n)]
     log = [f'::1 - - [{d:%d/%b/%Y}:10:05:03 +0000] "GET {p}?q HTTP/1.1" 200 1' for d, p in views]
-    for request in ('GET /favicon.ico?2 HTTP/1.1" 200', 'GET /x HTTP/1.1" 404', 'HEAD /" 200'):
+    not_pages = ["/favicon.ico?2", "/?flav=rss20", "/blog?a=b&feed=atom", "/blog/feed/"]
+    successes = [f'GET {url} HTTP/1.1" 200' for url in not_pages]
+    for request in (*successes, 'GET /x HTTP/1.1" 404', 'HEAD /" 200'):
         log += [f'::1 - - [{day(0):%d/%b/%Y}:10:05:03 +0000] "{request} 1'] * 50
     output = subprocess.check_output(
         [sys.executable, CLIENT.parent / "examples/access_log.py", "/blog/"],
