@@ -34,6 +34,7 @@ def test_each_first_segment_has_its_own_total(page, site, axe):
         "tokens/ December 2026, so far",
         "views/ 16 Nov – 15 Dec 2026, so far",
     ]
+    assert page.read_tiles(".caption")[3] == "tokens/ Per month Partial Not in the total"
     page.check_layouts(axe)
 
 
@@ -64,6 +65,29 @@ def test_kinds_under_one_segment_are_not_added_up(page, node):
     assert page.read_tiles() == ["views/ 2", "views/ 1", "views/ 4"]
 
 
+def test_different_meters_are_not_added_up(page, noon, node, axe):
+    usage = {"acme/tokens": 1000, "acme/images": 3, "bolt/tokens": 50}
+    node.post("/increments?at=2026-11", json={f"usage/{name}@1mo": usage[name] for name in usage})
+    node.post("/increments", json={"usage/acme/tokens@1mo": 7})
+    page.open(node)
+    assert page.read_tiles() == ["usage/ –"]
+    assert page.read_tiles(".change") == ["usage/"]
+    assert page.read(".notes").endswith("different things: images and tokens.")
+    page.open(node, "prefix=usage/acme/&period=last-month")
+    assert page.read("#total") == "–"
+    assert page.read_rows() == ["usage/acme/tokens 1,000", "usage/acme/images 3"]
+    page.check_layouts(axe)
+    page.open(node, "prefix=usage/bolt/&period=last-month")
+    assert page.read("#total") == "50"
+
+
+def test_one_meter_and_pages_with_the_same_ending_are_added_up(page, node):
+    names = ["usage/a/calls", "usage/b/calls", "views/en/a", "views/de/a", "views/de/b", "views/"]
+    node.post("/increments", json={f"{name}@1d": 1 for name in names})
+    page.open(node)
+    assert page.read_tiles() == ["usage/ 2", "views/ 4"]
+
+
 def test_filter_that_ends_inside_a_segment_lists_the_matches(page, node):
     names = ["usage/cust1/a", "usage/cust1/b", "usage/cust10/a", "usage/cust11", "usage/cust2/a"]
     node.post("/increments", json={f"{name}@1mo": 5 for name in names})
@@ -86,6 +110,7 @@ def test_many_segments_do_not_hide_a_large_one(page, node):
 def test_plain_counter_has_a_live_trend(page, node):
     node.post("/increments", json={"orders": 1, "refunds": 1})
     page.open(node)
+    page.wait_for(".caption", "Live: no change in the last")
     node.post("/increment/orders")
     page.wait_for_tiles("orders 2", "refunds 1")
     page.find(".tile rect:not([height='0%'])")

@@ -36,10 +36,10 @@ def one_a_day(last_day, days):
 @pytest.mark.parametrize(
     "period, change, after, before",
     [
-        ("this-week", "↑ 100% vs. same days last week", "4 (14–15 Dec)", "2 (7–8 Dec)"),
-        ("7-days", "↑ 33% vs. previous 7 days", "8 (10–15 Dec)", "6 (3–8 Dec)"),
-        ("this-month", "↑ 13% vs. same days last month", "17 (1–15 Dec)", "15 (1–15 Nov)"),
-        ("last-month", "No change vs. previous period", "30 (1–30 Nov)", "30 (2–31 Oct)"),
+        ("this-week", "↑ 100%", "4 (14–15 Dec)", "2 (7–8 Dec)"),
+        ("7-days", "↑ 33%", "8 (10–15 Dec)", "6 (3–8 Dec)"),
+        ("this-month", "↑ 13%", "17 (1–15 Dec)", "15 (1–15 Nov)"),
+        ("last-month", "No change", "30 (1–30 Nov)", "30 (2–31 Oct)"),
     ],
 )
 def test_change_compares_as_many_finished_days(page, start_at, period, change, after, before):
@@ -47,9 +47,22 @@ def test_change_compares_as_many_finished_days(page, start_at, period, change, a
     count(node, "views@1d:400", one_a_day("2026-12-15", 80))
     count(node, "views@1d", {"2026-12-15": 2, "2026-12-16": 500})
     page.open(node, f"prefix=views&period={period}")
-    text = page.read("#summary .change").replace(" 2026", "")
-    assert text.startswith(change)
-    assert text.replace(" – ", "–").endswith(f"{after} vs. {before}")
+    text = page.read("#summary .change").replace(" 2026", "").replace(" – ", "–")
+    assert text.startswith(f"{change} vs. {before.partition(' ')[2].strip('()')} ")
+    assert text.endswith(f"{after} vs. {before}")
+
+
+def test_month_that_is_longer_than_the_last_names_the_dates_compared(page, start_at):
+    node = start_at("2027-03-31T08:00")
+    count(node, "views@1d:400", one_a_day("2027-03-31", 70))
+    page.open(node, "period=this-month")
+    assert page.read_tiles(".change") == ["views No change vs. 30 Jan – 28 Feb 2027"]
+
+
+def test_first_day_of_counting_has_no_change(page, node):
+    node.post("/increment/views@1d?amount=21")
+    page.open(node)
+    assert page.read_tiles(".change") == ["views"]
 
 
 def test_today_is_compared_with_the_same_hours_yesterday(page, start_at):
@@ -57,7 +70,8 @@ def test_today_is_compared_with_the_same_hours_yesterday(page, start_at):
     count(node, "errors@1h", {"2026-12-15T07:00:00Z": 4, "2026-12-15T08:00:00Z": 100})
     count(node, "errors@1h", {"2026-12-16T07:00:00Z": 3, "2026-12-16T08:00:00Z": 50})
     page.open(node)
-    assert page.read_tiles(".change") == ["errors ↓ 25% vs. same hours yesterday"]
+    [change] = page.read_tiles(".change")
+    assert change.replace(" – ", "–") == "errors ↓ 25% vs. 15 Dec 2026, 00:00–08:00"
 
 
 def test_running_month_gets_no_percentage(page, start_at):
@@ -67,11 +81,16 @@ def test_running_month_gets_no_percentage(page, start_at):
     assert page.read_tiles(".change") == ["tokens Previous month: 3,000"]
 
 
-def test_change_is_left_out_if_any_history_is_too_short(page, node):
+def test_change_is_left_out_if_any_history_is_too_short(page, start_at):
+    node = start_at("2026-12-16T08:00")
     names = ["all/a@1d:59", "none/a@1d:58", "some/a@1d:400", "some/b@1d:40"]
-    node.post("/increments", json=dict.fromkeys(names, 1))
+    node.post("/increments?at=2026-12-15", json=dict.fromkeys(names, 1))
     page.open(node)
-    assert page.read_tiles(".change") == ["all/ No change vs. previous 30 days", "none/", "some/"]
+    assert page.read_tiles(".change") == [
+        "all/ ↑ from 0 vs. 18 Oct – 15 Nov 2026",
+        "none/ No comparison: retention is too short",
+        "some/ No comparison: retention is too short",
+    ]
 
 
 # Time zones.

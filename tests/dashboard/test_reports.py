@@ -131,6 +131,18 @@ def test_clicks_add_up_while_the_report_is_loading(page, site):
     page.wait_for_total(22)
 
 
+@pytest.mark.parametrize("fragment", ["", "prefix=views/"])
+def test_old_numbers_are_dimmed_while_another_view_loads(page, site, fragment):
+    def read_opacity():
+        return page.find("#report" if fragment else "#overview").value_of_css_property("opacity")
+
+    page.open(site, fragment)
+    with page.hold_requests("*/sum?*"):
+        page.click("#presets a", "7 days")
+        wait_until(lambda: read_opacity() == "0.4")
+    wait_until(lambda: read_opacity() == "1")
+
+
 def test_long_list_grows_on_request(page, node):
     node.post("/increments", json={f"n/{number}": number for number in range(1, 100)})
     page.open(node, "n/")
@@ -168,6 +180,11 @@ def test_home_page_is_told_apart_from_the_total(page, node):
     assert page.read_rows() == ["views/ (this exact name) 2", "views/about 1"]
 
 
+def test_idle_counters_are_counted_separately(page, site):
+    page.open(site, "prefix=views/&period=today")
+    assert page.read("#coverage").endswith("Sum of 2 daily counters, plus 1 idle")
+
+
 def test_period_is_widened_to_whole_windows(page, site):
     page.open(site, f"prefix=usage/&period={last_month()}..{last_month()}")
     page.wait_for_total(7000)
@@ -181,7 +198,7 @@ def test_short_retention_is_shown(page, node, axe):
     assert page.read(".notes").startswith("Incomplete: the history of 1 counter is shorter")
     assert page.read_rows() == ["a/long 2", "a/short incomplete 1"]
     page.click(".value", "1")
-    page.wait_for("#rows .notes", "History covers only 3 past days")
+    page.wait_for("#rows .notes", "Counts are kept for only 3 days")
     page.check_layouts(axe)
 
 
