@@ -75,12 +75,11 @@ class ReadBarrier:
         Raises:
             HttpError: They did not arrive in time, or a peer could not be asked.
         """
-        nodes = None
-        if concern:
-            deadline = time.monotonic() + concern.timeout_s
-            if concern.is_fresh:
-                nodes = self._catch_up(concern)
-            self._wait_for(concern.after, max(0.0, deadline - time.monotonic()))
+        if concern is None:
+            return Coverage(is_joining=True) if self.readiness.is_joining() else COMPLETE
+        deadline = time.monotonic() + concern.timeout_s
+        nodes = self._catch_up(concern) if concern.is_fresh else None
+        self._wait_for(concern.after, max(0.0, deadline - time.monotonic()))
         return Coverage(self.readiness.is_joining(), nodes)
 
     def _catch_up(self, concern: ReadConcern) -> int:
