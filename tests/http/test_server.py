@@ -169,15 +169,18 @@ def test_server_recovers_from_a_thread_shortage(send, monkeypatch, error):
 
 
 def test_open_connections_give_way_while_new_ones_are_queuing(server, send, monkeypatch):
-    sleep = Mock()
-    monkeypatch.setattr("counter.http.fairness.sleep", sleep)
-    monkeypatch.setattr("counter.http.fairness.ACCEPTS_PER_PAUSE", 10**9)
-    monkeypatch.setattr("counter.http.fairness.MAX_PAUSE_S", DEADLINE_S)
     monkeypatch.setattr("counter.http.fairness.SLOW_ACCEPT_S", -1)
+    is_keeping_up = Mock(wraps=server.accept_priority._is_keeping_up)
+    server.accept_priority._is_keeping_up = is_keeping_up
     with server.connections._lock:  # holds up the accept thread
         clients = [send(make_request("/")) for _ in range(3)]
     assert [read_status(client) for client in clients] == [200] * 3
-    wait_until(lambda: sleep.called)
+    is_keeping_up.clear.assert_called()
+    wait_until(is_keeping_up.is_set)
+
+    is_keeping_up.is_set = lambda: False
+    assert read_status(send(make_request("/"))) == 200
+    wait_until(lambda: is_keeping_up.wait.called)
 
 
 def test_stop_closes_a_stream_that_is_never_idle(server, send):
