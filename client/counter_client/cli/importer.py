@@ -7,7 +7,6 @@ same batch, `checksum` no longer matches `rows`. `balance` makes the three add u
 Keys derived from the file would prevent duplicates, but a large file would fill the key table.
 """
 
-import os.path
 from collections.abc import Iterator
 from datetime import datetime, timezone
 from itertools import groupby
@@ -71,8 +70,7 @@ class Importer:
 
         listed: dict[str, str] = {}  # maps the names of existing counters to their series names
         bases = [name.partition("@")[0] for name in file.names]
-        prefix = os.path.commonprefix(bases)  # noqa: RUF071  # prefixes are not paths
-        for name, time, count in counters.rows(prefix, fresh=True):
+        for name, time, count in counters.rows(_common_prefix(bases), fresh=True):
             if name not in listed:
                 listed[name] = series_name(name)
             start = int(time.timestamp()) if time else None
@@ -165,3 +163,11 @@ def choose_keeps(in_file: dict[str, str], listed: dict[str, str]) -> dict[str, i
         if spec := window_spec(series):
             keeps.setdefault(series, spec.default_keep)
     return keeps
+
+
+def _common_prefix(names: list[str]) -> str:
+    """Return the longest text that all names start with. There must be at least one."""
+    prefix, last = min(names), max(names)  # every other name sorts between these two
+    while not last.startswith(prefix):
+        prefix = prefix[:-1]
+    return prefix
