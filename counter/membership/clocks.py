@@ -83,6 +83,7 @@ class CheckedClock:
         self._lock = threading.Lock()  # guards changes to the attributes below
         self._state = ClockState.UNCHECKED
         self._votes = Votes()
+        self._is_suspect = False  # it has jumped, and no peer has agreed with it since
         self._offset = wall() - monotonic()  # as of the start or the last jump
         self._trusted_since = inf  # Unix time
         self._peer_offsets: dict[str, float] = {}  # keyed by node id
@@ -97,7 +98,13 @@ class CheckedClock:
 
     def is_doubted(self) -> bool:
         """Return whether there is a reason to believe that the clock is wrong."""
-        return self._has_jumped() or self._state is ClockState.DOUBTED or self._votes.is_minority
+        return self._has_jumped() or self._is_contradicted()
+
+    def _is_contradicted(self) -> bool:
+        if self._state is ClockState.DOUBTED:
+            return True
+        # A lone node trusts its clock again after a jump, but that clock loses any later tie.
+        return self._votes.is_minority_or_tie if self._is_suspect else self._votes.is_minority
 
     def expirable(self) -> Interval | None:
         """Return the Unix times whose deadlines may expire now, if any.
@@ -135,18 +142,21 @@ class CheckedClock:
     def check(self) -> None:
         """Compare the clocks. Call this periodically."""
         with self._lock:
-            was_doubted = self._state is ClockState.DOUBTED or self._votes.is_minority
+            was_doubted = self._is_contradicted()
             if self._has_jumped():
                 if self._state is ClockState.TRUSTED:
                     self._state = ClockState.DOUBTED
+                    self._is_suspect = True
                 self._offset = self.wall() - self.monotonic()
             votes = self._votes = self._count_votes()
+            if votes.in_favor > 1:
+                self._is_suspect = False
             match self._state:
                 case ClockState.UNCHECKED if votes.is_minority_or_tie:
                     self._state = ClockState.DOUBTED
                 case ClockState.DOUBTED if votes.is_majority:
                     self._trust()
-            is_doubted = self._state is ClockState.DOUBTED or votes.is_minority
+            is_doubted = self._is_contradicted()
         if is_doubted and not was_doubted:
             log.warning("this clock has jumped or differs from the peers'; check NTP")
         elif was_doubted and not is_doubted:
