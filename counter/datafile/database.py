@@ -159,6 +159,8 @@ class DataFile:
                 path, timeout=LOCK_TIMEOUT_S, isolation_level=None, check_same_thread=False
             )
             try:
+                # A container with a read-only root has no directory for temporary files.
+                self._db.execute("PRAGMA temp_store = MEMORY")
                 if is_exclusive:
                     self._db.execute("PRAGMA locking_mode = EXCLUSIVE")
                 self._open(cluster)

@@ -388,3 +388,10 @@ def test_nothing_is_reported_as_durable_in_a_deleted_write_ahead_log(tmp_path):
     assert not was_saved or (tmp_path / "data-wal").exists()
     assert writer.stop(DEADLINE_S)
     assert list_values(load(tmp_path / "data")) == {"visits": 2}
+
+
+def test_sqlite_needs_no_temporary_directory(tmp_path):
+    """A container with a read-only root has none."""
+    in_memory = 2
+    with contextlib.closing(DataFile(str(tmp_path / "data"), "test")) as file:
+        assert file._fetch_value("PRAGMA temp_store") == in_memory
