@@ -1,147 +1,268 @@
-"""One connection's thread: parse a request, pass it to the application, send the response.
+"""HTTP/1.1 on one connection (RFC 9112). connections.py has the deadlines and the limits.
 
-The docstring of each overridden method says why BaseHTTPRequestHandler is not enough.
+BaseHTTPRequestHandler is not used. It parses headers as if they were email, which takes longer
+than the rest of an increment, and accepts what a proxy in front would read differently.
 """
 
-import logging
-from collections.abc import Callable
-from http.server import BaseHTTPRequestHandler
-from io import BufferedReader
-from time import time
-from typing import TYPE_CHECKING, Any
+import contextlib
+import math
+import re
+import socket
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from functools import lru_cache
+from http import HTTPStatus
+from socketserver import StreamRequestHandler
+from typing import Any
 
-from counter.http.connections import ConnectionPhase
-from counter.http.messages import HttpError, RequestHead, Response, format_head
-from counter.http.parsing import BodyReader, read_head
-from counter.http.streams import send_stream
-from counter.http.tls import TlsMixIn
+from counter.http.connections import CLIENT_TIMEOUT_S, FULL, LINGER_S, ConnectionTable
+from counter.http.exchange import HttpRequest, Problem, Response
 
-if TYPE_CHECKING:
-    from counter.http.server import HardenedMixIn
+MAX_LINE_BYTES = 8 * 1024
+MAX_HEAD_BYTES = 32 * 1024
+MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a limit on its lines
+MAX_CHUNK_LINE_BYTES = 256
+BLOCK_BYTES = 64 * 1024
+STREAM_PAUSE_S = 0.1
 
-log = logging.getLogger("counter.http")
+PEER_PREFIX = "/internal/"
+PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
+TLS_HANDSHAKE = b"\x16"  # its first byte
 
-# The application is called from many threads, before the body is read, so it can reject a request
-# without reading it. If it does not call read_body(), the connection is closed.
-Application = Callable[[RequestHead, "RequestHandler"], Response]
+TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
+REQUEST_LINE = re.compile(rf"({TOKEN}) ([!-~\x80-\xff]+) HTTP/(1\.[01])\r\n")
+HEADER_LINE = re.compile(rf"({TOKEN}):([\t -~\x80-\xff]*)\r\n")
+CONTENT_LENGTH = re.compile("[0-9]{1,18}")
+CHUNK_EXTENSION = rf';{TOKEN}(?:=(?:{TOKEN}|"(?:[ !#-\[\]-~]|\\[ -~])*"))?'
+CHUNK_LINE = re.compile(rf"([0-9A-Fa-f]{{1,8}})(?:{CHUNK_EXTENSION})*\r\n".encode())
+STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}" for status in HTTPStatus}
 
 
-class RequestHandler(TlsMixIn, BaseHTTPRequestHandler):
-    """Serves the requests on one connection.
+def _format_head(response: Response, framing: str) -> bytes:
+    head = f"{STATUS_LINES[response.status]}\r\nContent-Type: {response.content_type}\r\n{framing}"
+    for name, value in response.headers.items():
+        head += f"{name}: {value}\r\n"
+    return f"{head}Cache-Control: no-store\r\n\r\n".encode("latin-1")
+
+
+def _format_refusal(problem: Problem) -> bytes:
+    """Return the whole of a response after which the connection is closed."""
+    response = problem.to_response()
+    assert isinstance(response.body, bytes)
+    framing = f"Connection: close\r\nContent-Length: {len(response.body)}\r\n"
+    return _format_head(response, framing) + response.body
+
+
+def refuse(connection: socket.socket) -> None:
+    """Tell a new connection that there is no room, if that takes no waiting, and close it."""
+    with connection, contextlib.suppress(OSError):
+        connection.setblocking(False)
+        connection.send(_format_refusal(Problem(*FULL)))
+        connection.recv(BLOCK_BYTES)  # closing with unread input would lose the response
+
+
+@dataclass(frozen=True)
+class Application:
+    """What a connection passes its requests to.
 
     Attributes:
-        slot: This connection's entry in the server's connection table. Its phase says which
-            deadline applies.
+        handle: Returns the response to a client's complete request.
+        handle_peer: Reads a peer's body to its end and returns the response, or raises Problem.
     """
 
+    handle: Callable[[HttpRequest], Response]
+    handle_peer: Callable[[HttpRequest, Iterator[bytes]], Response]
+
+
+class Connection(StreamRequestHandler):
+    """Serves the requests on one connection, in its own thread."""
+
     disable_nagle_algorithm = True
-    server: "HardenedMixIn"
-    rfile: BufferedReader
-    raw_requestline: bytes
-    _head: RequestHead  # the current request's method, path and headers
-    _has_unread_body: bool
 
-    def parse_request(self) -> bool:
-        """Parse strictly. The base class accepts malformed headers and rewrites paths."""
-        line = self.raw_requestline
-        if line == b"\r\n":  # some clients send one after a body (RFC 9112 section 2.2)
-            self.close_connection = self.slot.interruption is not None
-            return False
-        self.slot.enter(ConnectionPhase.READING)
-        try:
-            head = self._head = read_head(line, self.rfile)
-        except HttpError as error:
-            self.command = ""
-            self._send_and_close((self.slot.interruption or error).to_response())
-            return False
-        self.command = head.method
-        self._has_unread_body = head.content_length != 0
-        return True
+    def __init__(self, application: Application, table: ConnectionTable, *arguments: Any) -> None:
+        self._application = application
+        self._table = table
+        self._bytes_since_deadline = 0
+        super().__init__(*arguments)  # this calls handle()
 
-    def respond(self) -> None:
-        """Pass the current request to the application and send its response."""
-        head, slot = self._head, self.slot
-        slot.enter(ConnectionPhase.HANDLING)
-        response = self.server.application(head, self)
-        # An unread body would be parsed as the next request.
-        if not head.keep_alive or self._has_unread_body or slot.must_close():
-            self._send_and_close(response)
-            return
-        if head.version == "HTTP/1.0":
-            response.headers += (("Connection", "keep-alive"),)
-        self._send(response)
-        self.close_connection = False
-        slot.enter(ConnectionPhase.IDLE)
-        self.server.accept_priority.give_way()
+    def handle(self) -> None:
+        """Serve requests until either side closes the connection."""
+        threading.current_thread().name = f"http-{self.client_address[1]}"
+        with contextlib.suppress(OSError, EOFError):
+            try:
+                while self._serve_request():
+                    self._table.finish_request(self.connection)
+            except Problem as problem:
+                self._send(_format_refusal(problem))
+                self._linger()
 
-    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
-
-    def _send(self, response: Response) -> None:
-        head = format_head(response, time())
-        if self.command == "HEAD":
-            self.slot.write(head)
-        elif isinstance(response.body, bytes):
-            self.slot.write(head + response.body)  # one system call and one packet
+    def _serve_request(self) -> bool:
+        """Read a request and respond to it. Return whether another may follow."""
+        request = self._read_head()
+        if request.target.startswith(PEER_PREFIX):
+            response = self._application.handle_peer(request, self._read_body(request, math.inf))
         else:
-            self.slot.write(head)
-            send_stream(self.slot, response.body)
+            if _parse_body_length(request.headers) != 0:
+                request.body = b"".join(self._read_body(request, MAX_BODY_BYTES))
+            self._table.work(self.connection, is_for_client=request.target not in PROBES)
+            response = self._application.handle(request)
+        if isinstance(response.body, bytes):
+            return self._send_whole(request, response, response.body)
+        self._send_stream(request, response, response.body)
+        return False
 
-    def _send_and_close(self, response: Response) -> None:
-        self.close_connection = True
-        response.headers += (("Connection", "close"),)
-        self._send(response)
-        self.slot.linger()
+    def _linger(self) -> None:
+        """Discard input for a moment. Closing with unread input could lose the response."""
+        self.connection.shutdown(socket.SHUT_WR)
+        self._table.wait(self.connection, LINGER_S)
+        while self.connection.recv(BLOCK_BYTES):
+            pass
 
-    # For the application
+    # Reading. These raise Problem for a bad request, and EOFError or OSError if the client is gone.
 
-    def read_body(self, max_bytes: int) -> bytes:
-        """Read the current request's body. The base class cannot decode chunked bodies.
+    def _read_head(self) -> HttpRequest:
+        arrived = self.rfile.peek(1)  # type: ignore[attr-defined]
+        if arrived.startswith(TLS_HANDSHAKE):
+            raise Problem(400, "this port speaks HTTP, not HTTPS")
+        if b"\r\n\r\n" not in arrived:
+            self._table.wait(self.connection, CLIENT_TIMEOUT_S)  # for the rest of the head
+        line = self._read_line(MAX_LINE_BYTES, 414)
+        if line == b"\r\n":  # some clients send one after a body
+            line = self._read_line(MAX_LINE_BYTES, 414)
+        method, target, version = _parse_request_line(line)
+        return HttpRequest(method, target, version, self._read_headers())
 
-        Raises:
-            HttpError: The body is malformed, too slow, or larger than `max_bytes`.
-        """
-        length = self._head.content_length
+    def _read_line(self, limit: int, status: int) -> bytes:
+        line = self.rfile.readline(limit + 1)
+        if len(line) > limit:
+            raise Problem(status, "the request line or the headers are too long")
+        if line[-1:] != b"\n":
+            raise EOFError
+        return line
+
+    def _read_headers(self) -> dict[str, str]:
+        headers: dict[str, str] = {}
+        room = MAX_HEAD_BYTES
+        while (line := self._read_line(room, 431)) != b"\r\n":
+            room -= len(line)
+            name, value = _parse_header(line)
+            # Joining repeats makes those that may not be repeated invalid.
+            headers[name] = f"{headers[name]}, {value}" if name in headers else value
+        return headers
+
+    def _read_body(self, request: HttpRequest, limit: float) -> Iterator[bytes]:
+        """Yield the body in blocks. After the last one, the connection counts as working."""
+        length = _parse_body_length(request.headers)
+        _check_size(length or 0, limit)
+        self._table.wait(self.connection, CLIENT_TIMEOUT_S)
+        if length != 0 and request.headers.get("expect", "").lower() == "100-continue":
+            self.connection.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
+        if length is None:
+            yield from self._read_chunks(limit)
+        elif length > 0:
+            yield from self._read_blocks(length)
+        self._table.work(self.connection)
+
+    def _read_chunks(self, limit: float) -> Iterator[bytes]:
+        total = 0
+        while match := CHUNK_LINE.fullmatch(self._read_line(MAX_CHUNK_LINE_BYTES, 400)):
+            size = int(match[1], 16)
+            if size == 0:
+                self._read_headers()  # the trailers
+                return
+            total += size
+            _check_size(total, limit)
+            yield from self._read_blocks(size)
+            if self.rfile.read(2) != b"\r\n":
+                break
+        raise Problem(400, "malformed chunk")
+
+    def _read_blocks(self, size: int) -> Iterator[bytes]:
+        while size > 0:
+            block = self.rfile.read(min(size, BLOCK_BYTES))
+            if not block:
+                raise EOFError
+            size -= len(block)
+            self._bytes_since_deadline += len(block)
+            if self._bytes_since_deadline >= BLOCK_BYTES:  # a trickle of chunks earns no time
+                self._bytes_since_deadline = 0
+                self._table.wait(self.connection, CLIENT_TIMEOUT_S)
+            yield block
+
+    # Writing
+
+    def _send_whole(self, request: HttpRequest, response: Response, body: bytes) -> bool:
+        """Send a response, in one packet if it fits. Return whether the connection is kept."""
+        wish = request.headers.get("connection", "").lower()
+        wants_more = "close" not in wish if request.version == "1.1" else "keep-alive" in wish
+        is_kept = wants_more and not self._table.is_closing
+        framing = "Connection: keep-alive\r\n" if is_kept else "Connection: close\r\n"
+        if response.status != 204:
+            framing += f"Content-Length: {len(body)}\r\n"
+        self._send(_format_head(response, framing) + (b"" if request.method == "HEAD" else body))
+        return is_kept
+
+    def _send_stream(self, request: HttpRequest, response: Response, body: Iterable[bytes]) -> None:
+        self._table.streams.add(self.connection)
+        is_chunked = request.version == "1.1"  # so that a client notices if it is cut short
+        framing = "Transfer-Encoding: chunked\r\n" if is_chunked else ""
+        self._send(_format_head(response, f"Connection: close\r\n{framing}"))
+        if request.method == "HEAD":
+            return
+        self._table.work(self.connection)
+        for piece in body:
+            if piece:
+                self._send(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
+                self._table.work(self.connection)
+            elif not self._pause():
+                return
+        if is_chunked:
+            self._send(b"0\r\n\r\n")
+
+    def _pause(self) -> bool:
+        """Wait for a moment. Return False at once if the client hangs up or speaks out of turn."""
+        self.connection.settimeout(STREAM_PAUSE_S)
         try:
-            if "expect" in self._head.headers and (length or 0) <= max_bytes:
-                self.slot.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            self.slot.enter(ConnectionPhase.READING)
-            body = BodyReader(self.rfile, max_bytes).read(length)
-        except HttpError as error:
-            reason = self.slot.interruption or error
-            raise reason from None
-        except OSError:
-            raise HttpError(400, "the connection failed during the request") from None
-        self.slot.enter(ConnectionPhase.HANDLING)
-        self._has_unread_body = False
-        return body
+            self.connection.recv(BLOCK_BYTES)
+            return False
+        except TimeoutError:
+            return True
+        finally:
+            self.connection.settimeout(None)
 
-    def reserve_stream(self, is_anonymous: bool = False) -> None:
-        """Call before returning a stream. Raises HttpError if too many are open."""
-        self.server.connections.reserve_stream(self.slot, is_anonymous)
+    def _send(self, data: bytes) -> None:
+        for start in range(0, len(data), BLOCK_BYTES):
+            self._table.wait(self.connection, CLIENT_TIMEOUT_S)
+            self.connection.sendall(data[start : start + BLOCK_BYTES])
 
-    # The remaining overrides
 
-    def setup(self) -> None:
-        """Find the connection's slot."""
-        self._accepted_socket = self.request
-        self.slot = self.server.connections[self.request]
-        self.tls = self.server.tls
-        self.command = ""
-        self.request.setblocking(True)  # on BSD it inherits the listener's mode
-        super().setup()
-        self.slot.socket = self.request  # which TLS may have replaced
+@lru_cache(maxsize=256)  # clients repeat most of their lines in every request
+def _parse_request_line(line: bytes) -> tuple[str, str, str]:
+    if not (match := REQUEST_LINE.fullmatch(line.decode("latin-1"))):
+        raise Problem(400, "expected a request line, such as GET /count HTTP/1.1")
+    return match[1], match[2], match[3]
 
-    def finish(self) -> None:
-        """Free the slot before the socket is closed."""
-        self.server.connections.remove(self._accepted_socket)
-        super().finish()
 
-    def send_error(
-        self, code: int, message: str | None = None, explain: str | None = None
-    ) -> None:
-        """Send a problem document. The base class sends HTML."""
-        self._send_and_close(HttpError(code, message or self.responses[code][1]).to_response())
+@lru_cache(maxsize=256)
+def _parse_header(line: bytes) -> tuple[str, str]:
+    if not (match := HEADER_LINE.fullmatch(line.decode("latin-1"))):
+        raise Problem(400, "malformed header")
+    return match[1].lower(), match[2].strip(" \t")
 
-    def log_message(self, format: str, *args: Any) -> None:
-        """Use the logging module. The base class writes directly to stderr."""
-        log.debug(format, *args)
+
+def _parse_body_length(headers: dict[str, str]) -> int | None:
+    """Return the length of a body, or None if it is chunked. Raises Problem if that is unclear."""
+    length, encoding = headers.get("content-length"), headers.get("transfer-encoding")
+    if encoding is None and length is None:
+        return 0
+    if encoding is None and length and CONTENT_LENGTH.fullmatch(length):
+        return int(length)
+    if length is None and encoding and encoding.lower() == "chunked":
+        return None
+    raise Problem(400, "expected either a Content-Length or Transfer-Encoding: chunked")
+
+
+def _check_size(size: int, limit: float) -> None:
+    if size > limit:
+        raise Problem(413, f"a body may have at most {limit} bytes")

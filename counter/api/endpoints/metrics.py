@@ -1,123 +1,92 @@
-"""The node's Prometheus metrics, and warnings when a resource reaches its limit."""
+"""GET /metrics, in Prometheus's text format."""
 
-import logging
-import mmap
-import os
-import platform
-import time
-from collections.abc import Iterator, Mapping, Sized
-from dataclasses import dataclass
-from itertools import chain
+import json
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
 
-from counter import __version__
+from counter.api.access import Grant
+from counter.api.monitor import Monitor
 from counter.api.router import Request
+from counter.cluster.membership import PeerTable
 from counter.config import Config
-from counter.datafile.writer import DataWriter
-from counter.http.messages import Response
-from counter.membership.clocks import CheckedClock
-from counter.membership.view import PeerView
-from counter.monitoring.prometheus import CONTENT_TYPE, RequestMetrics, format_metric, labels
-from counter.reports.totals import Report
-from counter.rpc.health import Traffic
-from counter.security.tokens import Needs
-from counter.store import CounterStore
-from counter.sync.table import SyncTable
-from counter.system.logs import ThrottledLog
-from counter.system.portability import file_limit
+from counter.disk.datafile import DataFile
+from counter.http.connections import ConnectionTable
+from counter.http.exchange import Response
+from counter.process.clock import Clock
+from counter.store.store import Store
 
-throttled_log = ThrottledLog(logging.getLogger("counter.limits"), time.monotonic)
+MAX_VALUES = 1000
 
-STARTED_AT = round(time.time(), 3)
-
-# Caps the cardinality of counter_value, which has one series per counter and node.
-MAX_COUNTERS = 1000
-
-Samples = Iterator[tuple[str, str, float | Mapping[str, float]]]  # arguments of format_metric()
+Samples = dict[str, float]  # by their labels, such as '{state="dead"}'
+Metric = tuple[str, str, Samples]  # with a name and a description
 
 
 @dataclass(frozen=True)
 class Metrics:
-    """The handler, and the components that it measures."""
+    """The handler."""
 
     config: Config
-    store: CounterStore
-    writer: DataWriter | None
-    peers: PeerView
-    sync: SyncTable
-    clock: CheckedClock
-    traffic: Traffic
-    requests: RequestMetrics
-    connections: Sized
-    waiters: Sized
+    store: Store
+    peers: PeerTable
+    data_file: DataFile | None
+    connections: ConnectionTable
+    monitor: Monitor
+    clock: Clock
 
     def show_metrics(self, request: Request) -> Response:
-        """GET /metrics: return Prometheus metrics. Counter names and values require a token."""
-        metrics = chain(self._store_metrics(request), self._peer_metrics(), _process_metrics())
-        text = "".join(format_metric(*metric) for metric in metrics) + self.requests.format()
-        return Response(200, text.encode(), content_type=CONTENT_TYPE)
+        """GET /metrics: return the node's metrics, and the counts that the caller may read."""
+        lines = []
+        for name, description, samples in self._collect(request.grant):
+            kind = "counter" if name.endswith("_total") else "gauge"
+            lines += [f"# HELP counter_{name} {description}\n", f"# TYPE counter_{name} {kind}\n"]
+            for labels, value in samples.items():
+                lines.append(f"counter_{name}{labels} {value}\n")
+        content_type = "text/plain; version=0.0.4; charset=utf-8"
+        return Response("".join(lines).encode(), content_type=content_type)
 
-    def log_reached_limits(self) -> None:
-        """Warn about each resource that is at its limit, once a minute. Call this periodically."""
-        for name, size, limit in self._list_resources():
-            if limit is not None and size >= limit:
-                option = f"--max-{name}".replace("_", "-")
-                throttled_log.warning("limit reached: option=%s limit=%d", option, limit)
+    def _collect(self, grant: Grant) -> Iterator[Metric]:
+        yield from self._usage_metrics()
+        yield from self._peer_metrics()
+        responses: Samples = {
+            _labels(route=route, status=status): count
+            for (route, status), count in self.monitor.count_responses().items()
+        }
+        yield "http_requests_total", "Responses, by route and status.", responses
+        if file := self.data_file:
+            yield "data_ok", "1 if the latest save succeeded.", {"": int(file.error is None)}
+            yield "data_lag_seconds", "Time since the file was up to date.", {"": file.lag_s}
+        if not grant.is_anonymous:
+            page = self.store.snapshots.take_page(grant.read, self.clock.time(), limit=MAX_VALUES)
+            values: Samples = {_labels(name=each.counter): each.current_count for each in page}
+            yield "value", f"The values of the first {MAX_VALUES} counters.", values
 
-    def _list_resources(self) -> list[tuple[str, int, int | None]]:
-        """Return the name and usage of each resource, and its --max-* option if it has one."""
-        sizes = {"connections": len(self.connections), "waiting_requests": len(self.waiters)}
-        sizes |= self.store.sizes()
-        return [
-            (name, size, getattr(self.config, f"max_{name}", None)) for name, size in sizes.items()
-        ]
+    def _usage_metrics(self) -> Iterator[Metric]:
+        sizes = asdict(self.store.usage()) | {"connections": self.connections.count()}
+        limits = {
+            "counters": self.config.max_counters,
+            "windows": self.config.max_windows,
+            "idempotency_keys": self.config.max_idempotency_keys,
+            "connections": self.connections.limit,
+        }
+        for name, size in sizes.items():
+            yield name, f"Number of {name.replace('_', ' ')}.", {"": size}
+            if name in limits:
+                yield f"{name}_limit", f"Limit for counter_{name}.", {"": limits[name]}
 
-    def _store_metrics(self, request: Request) -> Samples:
-        accepted = self.store.accepted
-        yield "counter_increments_total", "Increments accepted by this process.", accepted
-        for name, size, limit in self._list_resources():
-            yield f"counter_{name}", f"Number of {name.replace('_', ' ')}.", size
-            if limit is not None:
-                yield f"counter_{name}_limit", f"Limit for counter_{name}.", limit
-        if self.writer:
-            yield from _data_file_metrics(self.writer)
-        if request.grant.allows(Needs.READ_SOME) and not self.clock.is_doubted():
-            counters = self.store.copy_counters(request.grant.read, limit=MAX_COUNTERS)
-            report = Report(counters, kind=None, period=None, now=self.clock.wall())
-            values = {labels(name=name): value for name, value in report.totals()}
-            description = f"Value of a counter, for the first {MAX_COUNTERS} by name."
-            yield "counter_value", description, values
-
-    def _peer_metrics(self) -> Samples:
-        # Keyed by address, because Prometheus rejects two samples with the same labels.
-        active = {labels(address=peer.address): peer.id for peer in self.peers.active()}
-        dead = self.peers.dead()
-        counts = {labels(state="active"): len(active), labels(state="dead"): len(dead)}
-        yield "counter_peers", "Peers, by state.", counts
-        unacked = {label: self.sync.count_unacked(peer_id) for label, peer_id in active.items()}
-        yield "counter_peer_unconfirmed_increments", "Our increments that a peer lacks.", unacked
-        skews = {label: self.clock.skew(peer_id) for label, peer_id in active.items()}
-        yield "counter_peer_clock_skew_seconds", "How far a peer's clock is ahead of ours.", skews
-        for name, total in self.traffic.totals().items():
-            description = f"Peer traffic: {name.replace('_', ' ')}."
-            yield f"counter_gossip_{name}_total", description, total
-
-
-def _data_file_metrics(writer: DataWriter) -> Samples:
-    data = writer.status()
-    yield "counter_data_ok", "1 if the latest write to the data file succeeded.", int(data.ok)
-    yield "counter_data_lag_increments", "Increments not saved yet.", data.lag_increments
-    yield "counter_data_lag_seconds", "Time since the data file was up to date.", data.lag_s
+    def _peer_metrics(self) -> Iterator[Metric]:
+        active, dead = self.peers.active(), self.peers.dead()
+        states: Samples = {_labels(state="active"): len(active), _labels(state="dead"): len(dead)}
+        unconfirmed: Samples = {}
+        skews: Samples = {}
+        for peer in active:
+            labels = _labels(peer=peer.member.address)
+            unconfirmed[labels] = self.store.ownership.estimate_unconfirmed(peer.vector)
+            skews[labels] = peer.skew_s
+        yield "peers", "Peers, by state.", states
+        yield "peer_unconfirmed_increments", "Our increments that a peer lacks.", unconfirmed
+        yield "peer_clock_skew_seconds", "How far a peer's clock is ahead of ours.", skews
 
 
-def _process_metrics() -> Samples:
-    versions = labels(version=__version__, python=platform.python_version())
-    yield "counter_build_info", "Always 1.", {versions: 1}
-    yield "process_start_time_seconds", "Process start time, as Unix time.", STARTED_AT
-    yield "process_cpu_seconds_total", "CPU time of the process.", time.process_time()
-    if (max_files := file_limit()) is not None:
-        yield "process_max_fds", "Maximum open file descriptors.", max_files
-    if os.path.exists("/proc/self/statm"):  # only on Linux
-        with open("/proc/self/statm") as file:
-            pages = int(file.read().split()[1])
-        yield "process_resident_memory_bytes", "Resident memory size.", pages * mmap.PAGESIZE
-        yield "process_open_fds", "Open file descriptors.", len(os.listdir("/proc/self/fd"))
+def _labels(**labels: object) -> str:
+    quoted = {name: json.dumps(str(value), ensure_ascii=False) for name, value in labels.items()}
+    return "{" + ",".join(f"{name}={value}" for name, value in quoted.items()) + "}"

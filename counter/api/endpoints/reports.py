@@ -1,120 +1,149 @@
-"""Handlers that read many counters at once. counter/reports does the arithmetic."""
+"""The handlers that read many counters at once: listings, rankings, sums and CSV."""
 
 import heapq
-from dataclasses import asdict
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import cache
 from itertools import islice
 
-from counter.api import parameters, periods
-from counter.api.read_concern import ReadBarrier, parse_read_concern
-from counter.api.readiness import Readiness
-from counter.api.reads import COUNT
+from counter.api.endpoints.selection import SELECTION, Selection, Selector, only_width
+from counter.api.reads import describe_period
 from counter.api.router import Request
-from counter.http.messages import Headers, HttpError, Response, json_response
-from counter.http.streams import encode_chunked
-from counter.reports.csv_export import format_csv
-from counter.reports.pacing import Pacer
-from counter.reports.segments import find_segments
-from counter.reports.totals import Report, count_kinds
-from counter.store import CounterStore
+from counter.cluster.lifecycle import Lifecycle
+from counter.errors import Invalid
+from counter.http.exchange import Response, json_response
+from counter.model.calendars import Calendar
+from counter.model.names import PLAIN, parse_name
+from counter.store.snapshots import Snapshot, sum_by_window
 
 # The query parameters of each route.
-REPORT = ("prefix", "window", *COUNT)
-LISTING = (*REPORT, "start", "limit", "order", "format")
+SUM = SELECTION
+LISTING = (*SELECTION, "start", "limit", "order", "format")
 
 DEFAULT_LIMIT = 100
+MAX_LIMIT = 1000
+CSV_ROWS_PER_CHUNK = 1000
+# A spreadsheet runs a cell such as =6*7 unless it starts with an apostrophe. Some also split cells
+# at semicolons, even within quotes. A name's own apostrophes get one more, so that the client can
+# undo this.
+BEFORE_FORMULA = re.compile(r"""(?<![^,;])(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])""")
 
 
+@dataclass(frozen=True)
 class Reports:
-    """The handlers. They slow down while clients are incrementing."""
+    """The handlers. They work on copies of the counters, without the store's lock."""
 
-    def __init__(self, store: CounterStore, barrier: ReadBarrier, readiness: Readiness) -> None:
-        self._store = store
-        self._barrier = barrier
-        self._readiness = readiness
-        self._pacer = Pacer(lambda: store.accepted)
+    selector: Selector
+    calendar: Calendar
+    lifecycle: Lifecycle
 
     def list_counts(self, request: Request) -> Response:
         """GET /counts: return a page of counters by name, the largest counters, or CSV."""
         query = request.query
-        if parameters.parse_choice(query, "format", ("json", "csv")) == "csv":
+        if query.choice("format", "json", "csv") == "csv":
             return self._export_csv(request)
-        limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or DEFAULT_LIMIT
-        order = parameters.parse_choice(query, "order", ("name", "value"))
-        if order == "value" and "start" in query:
-            raise HttpError(400, "start requires order=name: values change between pages")
-        start = parameters.parse_start(query)
-
-        next_name = None
-        if order == "value":
-            report, fields = self._create_report(request)
-            counts = report.largest(limit)
+        limit = query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+        next_counter = None
+        if query.choice("order", "name", "value") == "value":
+            if "start" in query:
+                raise Invalid("start requires order=name: values change between pages")
+            selection = self.selector.select(request)
+            page = heapq.nlargest(limit, selection.totals(), key=lambda pair: pair[1])
         else:
-            if query.keys().isdisjoint(("window", *periods.PERIOD)):
-                # Nothing depends on the counters outside this page, so they need not be copied.
-                report, fields = self._create_report(request, start, limit + 1)
-            else:
-                report, fields = self._create_report(request)
-            counts = dict(islice(report.totals(start), limit + 1))
-            if len(counts) > limit:
-                next_name, _ = counts.popitem()
-        return json_response({"counts": counts, "next": next_name, **fields})
+            start = query.get("start", "")
+            start = parse_name(start).counter if "@" in start else start
+            selection = self.selector.select(request, start, limit + 1)
+            page = list(islice(selection.totals(), limit + 1))
+            if len(page) > limit:  # the extra counter begins the next page
+                next_counter, _ = page.pop()
+        return json_response({"counts": dict(page), "next": next_counter, **selection.completeness})
 
     def sum_counts(self, request: Request) -> Response:
         """GET /sum: add up the counters with a prefix, window by window."""
-        report, fields = self._create_report(request)
-        return json_response({**report.sum(), **fields})
+        selection = self.selector.select(request)
+        snapshots = selection.snapshots
+        width = only_width(snapshots) if snapshots else PLAIN
+        totals = [total for _, total in selection.totals()]
+        fields: dict[str, object] = {"total": sum(totals), "counters": len(totals), "windows": []}
+        if width is not PLAIN:
+            current_window = snapshots[0].kept[-1:]
+            windows = selection.windows or current_window
+            counts = sum_by_window(snapshots, windows)
+            fields |= describe_period(counts, self.calendar, width, windows)
+        return json_response(fields | selection.completeness)
 
-    def list_kinds(self, request: Request) -> Response:
-        """GET /kinds: list the values of `window` under a prefix, and their retention."""
-        joining = self._barrier.wait(None).to_fields()
-        counters = self._store.copy_counters(_list_prefixes(request))
-        return json_response({"kinds": count_kinds(self._pacer.pace(counters)), **joining})
-
-    def list_segments(self, request: Request) -> Response:
-        """GET /segments: group the counters under a prefix by their next segment."""
-        query = request.query
-        limit = parameters.parse_integer(query, "limit", parameters.MAX_COUNTS) or DEFAULT_LIMIT
-        joining = self._barrier.wait(None).to_fields()
-        counters = self._store.copy_counters(_list_prefixes(request))
-        segments = find_segments(self._pacer.pace(counters), parameters.parse_prefix(query))
-        largest = heapq.nsmallest(limit, segments, key=lambda each: (-each.counters, each.name))
-        fields = {"segments": list(map(asdict, largest)), "omitted": len(segments) - len(largest)}
-        return json_response(fields | joining)
-
-    def _create_report(
-        self, request: Request, start: str = "", limit: int | None = None
-    ) -> tuple[Report, dict[str, object]]:
-        """Return the requested report, and the fields that say how complete it is."""
-        query = request.query
-        prefixes = _list_prefixes(request)
-        kind = periods.parse_kind(query)
-        period = periods.parse_period(query)
-        fields = self._barrier.wait(parse_read_concern(query, request.grant)).to_fields()
-        counters = self._store.copy_counters(prefixes, start, limit)
-        report = Report(counters, kind, period, self._readiness.now(), self._pacer.pace)
-        if report.has_windows:
-            self._readiness.reject_doubted_clock()
-        if period:
-            fields["incomplete"] = report.count_incomplete()
-        return report, fields
+    # CSV
 
     def _export_csv(self, request: Request) -> Response:
-        """Stream a report as CSV, framed so that a client notices if it is cut short."""
         if not request.query.keys().isdisjoint(("start", "limit", "order")):
-            raise HttpError(400, "CSV has every match in name order: omit start, limit and order")
-        self._readiness.require_joined()  # CSV has no place for the "joining" flag
-        report, _ = self._create_report(request)
-        request.connection.reserve_stream(is_anonymous=not request.grant.token_hash)
-        headers: Headers = (("Counter-Incomplete", str(report.count_incomplete())),)
-        body = format_csv(report)
-        if request.head.version == "HTTP/1.0":  # nginx's default, which has no chunked encoding
-            headers += (("Content-Length", str(sum(map(len, format_csv(report))))),)
-        else:
-            headers += (("Transfer-Encoding", "chunked"),)
-            body = encode_chunked(body)
-        return Response(200, body, headers, "text/csv; charset=utf-8")
+            raise Invalid("CSV has every match in name order: omit start, limit and order")
+        self.lifecycle.require_joined()  # CSV has no place for the "joining" flag
+        chunks = _in_chunks(self._format_csv(self.selector.select(request)))
+        # HTTP/1.0, which nginx uses by default, needs a length to tell that a body is complete.
+        body = chunks if request.http.version == "1.1" else b"".join(chunks)
+        return Response(body, content_type="text/csv; charset=utf-8")
+
+    def _format_csv(self, selection: Selection) -> Iterator[str]:
+        format_start = cache(self.calendar.label)
+        yield "name,start,count\n"
+        for snapshot in selection.snapshots:
+            cell, width = _to_cell(snapshot.counter), snapshot.width
+            counts = sum_by_window([snapshot], selection.windows or snapshot.readable)
+            for window, count in counts.items():
+                start = "" if width is PLAIN else format_start(width, window)
+                yield f"{cell},{start},{count}\n"
+
+    # For the dashboard
+
+    def list_kinds(self, request: Request) -> Response:
+        """GET /kinds: list the widths under a prefix, each with the past windows all can show."""
+        selection = self.selector.select(request)
+        kinds = [kind for _, kind in _group(selection.snapshots, key=lambda counter: "")]
+        return json_response({"kinds": kinds, **selection.completeness})
+
+    def list_segments(self, request: Request) -> Response:
+        """GET /segments: group the counters under a prefix by their names up to the next slash."""
+        limit = request.query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+        prefix = request.query.get("prefix", "")
+        selection = self.selector.select(request)
+
+        def segment_of(counter: str) -> str:
+            base, _, _ = counter.partition("@")
+            slash = base.find("/", len(prefix))
+            return base if slash < 0 else base[: slash + 1]
+
+        groups = _group(selection.snapshots, key=segment_of)
+        segments = [{"name": segment, **fields} for segment, fields in groups[:limit]]
+        omitted = len(groups) - len(segments)
+        return json_response({"segments": segments, "omitted": omitted, **selection.completeness})
 
 
-def _list_prefixes(request: Request) -> tuple[str, ...]:
-    """Return the parts of the request's prefix that the caller may list."""
-    return request.grant.readable_under(parameters.parse_prefix(request.query))
+def _to_cell(counter: str) -> str:
+    cell = BEFORE_FORMULA.sub("'", counter)
+    if "," in cell or '"' in cell:
+        return '"' + cell.replace('"', '""') + '"'
+    return cell
+
+
+def _in_chunks(lines: Iterator[str]) -> Iterator[bytes]:
+    while chunk := "".join(islice(lines, CSV_ROWS_PER_CHUNK)):
+        yield chunk.encode()
+
+
+def _group(
+    snapshots: list[Snapshot], key: Callable[[str], str]
+) -> list[tuple[str, dict[str, object]]]:
+    """Group counters by a key and by their width. The largest group comes first."""
+    groups: dict[tuple[str, str], list[Snapshot]] = defaultdict(list)
+    for snapshot in snapshots:
+        groups[key(snapshot.counter), snapshot.width.text].append(snapshot)
+    by_name = sorted(groups)
+    largest_first = sorted(by_name, key=lambda group: len(groups[group]), reverse=True)
+    return [(name, _describe_group(groups[name, width])) for name, width in largest_first]
+
+
+def _describe_group(snapshots: list[Snapshot]) -> dict[str, object]:
+    past_windows = min(len(snapshot.kept) - 1 for snapshot in snapshots)
+    return {"window": snapshots[0].width.text, "counters": len(snapshots), "keep": past_windows}

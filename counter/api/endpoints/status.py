@@ -1,88 +1,35 @@
-"""Handlers that describe the node: its peers, its health and its time."""
+"""The handlers that describe the node itself: its peers, its health and its time."""
 
-from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 
 from counter import __version__
-from counter.api.parameters import check_name
-from counter.api.readiness import Readiness
-from counter.api.reads import describe_counter
+from counter.api.monitor import Monitor
+from counter.api.reads import CountReader
 from counter.api.router import Request
-from counter.datafile.writer import DataWriter
-from counter.http.messages import HttpError, Response, json_response
-from counter.membership.clocks import CheckedClock
-from counter.membership.view import Peer, PeerView
-from counter.monitoring.limit_warnings import LimitWarnings
-from counter.security.tokens import Needs
-from counter.store import CounterStore
-from counter.sync.table import SyncTable
-from counter.threads import timing
+from counter.cluster.lifecycle import Lifecycle
+from counter.cluster.membership import Peer, PeerState, PeerTable
+from counter.config import Config
+from counter.disk.datafile import DataFile
+from counter.errors import Rejected
+from counter.http.exchange import Problem, Response, json_response
+from counter.model.names import parse_name
+from counter.process.clock import Clock
+from counter.store.store import Store
 
 
 @dataclass(frozen=True)
-class NodeStatus:
-    """The handlers, and the components that they report on."""
+class Status:
+    """The handlers."""
 
-    cluster_name: str
-    store: CounterStore
-    writer: DataWriter | None
-    peers: PeerView
-    forget: Callable[[str], bool]  # takes a dead peer's id
-    sync: SyncTable
-    clock: CheckedClock
-    readiness: Readiness
-    limit_warnings: LimitWarnings
-
-    def show_peers(self, request: Request) -> Response:
-        """GET /peers: describe this node and its peers, optionally with one counter's value."""
-        query = request.query
-        data = None
-        if self.writer is not None:
-            data = self.writer.status()._asdict()
-        own = self.peers.own
-        description = {
-            "id": own.id,
-            "address": own.address,
-            "uptime_s": round(self.readiness.uptime_s(), 1),
-            "version": __version__,
-            "cluster": self.cluster_name,
-            "data": data,
-            "limit_warnings": [asdict(warning) for warning in self.limit_warnings.recent()],
-        }
-        if self.peers.known():  # start-up scripts often poll this instead of /readyz
-            self.readiness.is_joining()  # waits for a new node
-        peers = [self._describe_peer(peer) for peer in self.peers.known()]
-        fields: dict[str, object] = {"self": description, "peers": peers}
-        if "count" in query:
-            check_name(query["count"])
-            request.grant.check(Needs.READ, query["count"])
-            counter = describe_counter(query["count"], self.store, self.readiness)
-            fields |= {key: counter[key] for key in ("count", "joining") if key in counter}
-        return json_response(fields)
-
-    def _describe_peer(self, peer: Peer) -> dict[str, object]:
-        """Return a peer's entry in GET /peers."""
-        return {
-            "id": peer.id,
-            "address": peer.address,
-            "state": peer.state.value,
-            "reachable": peer.is_reachable,
-            "silent_s": round(timing.monotonic() - peer.heard_at, 3),
-            "unconfirmed": self.sync.count_unacked(peer.id) if peer.is_active else None,
-            "version": peer.member.version or None,
-            "skew_s": round(self.clock.skew(peer.id), 3),
-        }
-
-    def forget_peer(self, request: Request) -> Response:
-        """POST /peers/ID/forget: treat a dead peer as if it had left."""
-        if not self.forget(request.name):
-            raise HttpError(404, "no dead peer has this id; GET /peers lists them")
-        return json_response({"id": request.name, "state": "left"})
-
-    def show_permissions(self, request: Request) -> Response:
-        """GET /permissions: list the prefixes that the caller may read, write and count."""
-        grant = request.grant
-        return json_response({"read": grant.read, "write": grant.write, "count": grant.count})
+    config: Config
+    store: Store
+    peers: PeerTable
+    lifecycle: Lifecycle
+    data_file: DataFile | None
+    monitor: Monitor
+    reader: CountReader
+    clock: Clock
 
     def check_health(self, request: Request) -> Response:
         """GET /healthz: report that the process is alive."""
@@ -90,13 +37,82 @@ class NodeStatus:
 
     def check_readiness(self, request: Request) -> Response:
         """GET /readyz: report whether the node has caught up and trusts its clock."""
-        self.readiness.require_ready()
-        fields: dict[str, object] = {"status": "ready", "alone": not self.peers.known()}
-        if self.writer is not None:
-            fields["data"] = "ok" if self.writer.status().ok else "failing"
-        return json_response(fields)
+        self.lifecycle.require_ready()
+        return json_response({"status": "ready", "alone": not self.peers.known()})
 
     def show_time(self, request: Request) -> Response:
-        """GET /time: return the node's clock, for clients that timestamp their increments."""
-        self.readiness.require_trusted_clock()
-        return json_response({"time": round(self.readiness.now(), 3)})
+        """GET /time: return the node's clock, as Unix time and as local time in its zone."""
+        self.lifecycle.require_clock()
+        now, zone = self.clock.time(), self.config.time_zone
+        local = self.store.calendar.format_time(int(now))
+        return json_response({"time": round(now, 3), "local": local, "time_zone": zone})
+
+    def show_peers(self, request: Request) -> Response:
+        """GET /peers: describe this node and its peers, optionally with one counter's value."""
+        fields: dict[str, object] = {}
+        if "count" in request.query:
+            name = parse_name(request.query["count"])
+            request.grant.require(request.grant.may_read(name), f"read {name.text}")
+            if self.lifecycle.is_joining():
+                fields["joining"] = True
+            fields["count"] = self.reader.describe(name)["count"]
+        peers = [self._describe_peer(peer) for peer in self.peers.known()]
+        return json_response({"self": self._describe_self(), **fields, "peers": peers})
+
+    def forget_peer(self, request: Request) -> Response:
+        """POST /peers/ID/forget: treat a dead peer as if it had left."""
+        request.grant.require("" in request.grant.write, "forget a peer")
+        peer = self.peers.get(request.id)
+        if peer is None or peer.state is not PeerState.DEAD:
+            raise Problem(404, "no dead peer has this id; GET /peers lists them")
+        self.peers.forget(peer)
+        return json_response({"id": request.id, "state": "left"})
+
+    def _describe_self(self) -> dict[str, object]:
+        own, warnings = self.peers.own, self.monitor.limit_warnings()
+        return {
+            "id": own.id,
+            "address": own.address,
+            "uptime_s": round(self.lifecycle.uptime_s, 1),
+            "version": __version__,
+            "cluster": self.config.cluster,
+            "time_zone": self.config.time_zone,
+            "data": self.data_file.status() if self.data_file else None,
+            "limit_warnings": [{"option": key, "detail": warnings[key]} for key in warnings],
+            "problems": list(self._find_problems(warnings)),
+        }
+
+    def _describe_peer(self, peer: Peer) -> dict[str, object]:
+        unconfirmed = self.store.ownership.estimate_unconfirmed(peer.vector)
+        return {
+            "id": peer.member.id,
+            "address": peer.member.address,
+            "state": peer.state.value,
+            "reachable": peer.is_in_touch,
+            "silent_s": round(self.peers.silent_s(peer), 3),
+            "unconfirmed": unconfirmed if peer.is_active else None,
+            "version": peer.member.version,
+            "skew_s": round(peer.skew_s, 3),
+        }
+
+    def _find_problems(self, limit_warnings: Mapping[str, str]) -> Iterator[str]:
+        """Yield what an operator should look into, in words that follow the node's address."""
+        try:
+            self.lifecycle.require_ready()
+        except Rejected as rejected:
+            yield f"is not ready: {rejected.detail}"
+        for peer in self.peers.known():
+            if not peer.is_active:
+                yield f"cannot reach {peer.member.address}"
+            elif peer.member.version != __version__:
+                yield f"runs {__version__}, but {peer.member.address} runs {peer.member.version}"
+        if self.data_file and self.data_file.error:
+            yield f"cannot write its data file: {self.data_file.error}"
+        for detail in limit_warnings.values():
+            yield f"is rejecting writes: {detail}"
+
+
+def show_permissions(request: Request) -> Response:
+    """GET /permissions: list the prefixes that the caller may read, write and count."""
+    grant = request.grant
+    return json_response({"read": grant.read, "write": grant.write, "count": grant.count})

@@ -1,68 +1,60 @@
-"""GET /watch: a counter's value as a stream of server-sent events."""
+"""GET /watch: a counter's value and its changes, as server-sent events."""
 
-import threading
-import time
+import json
+import math
+from collections.abc import Iterator
 from dataclasses import dataclass
 
-from counter.api.readiness import Readiness
-from counter.api.reads import describe_counter
+from counter.api.access import Tokens
+from counter.api.reads import CountReader
 from counter.api.router import Request
-from counter.crdt.windows import is_windowed
-from counter.http.messages import JSON, HttpError, Response, Stream
-from counter.security.tokens import Needs, Tokens
-from counter.store import CounterStore
-from counter.threads.waiters import Waiters
+from counter.cluster.lifecycle import Lifecycle
+from counter.errors import Rejected
+from counter.http.connections import ConnectionTable
+from counter.http.exchange import Problem, Response
+from counter.process.clock import Clock
 
-EVENT_INTERVAL_S = 0.1  # minimum time between events on a stream
-CHECK_INTERVAL_S = 1.0  # an idle stream rechecks its window, client and token this often
-COMMENT_INTERVAL_S = 15.0  # proxies close streams that stay silent
+KEEP_ALIVE_S = 15
+STREAM_FRACTION = 0.9  # of --max-connections
+ANONYMOUS_STREAM_FRACTION = 0.45
 
 
 @dataclass(frozen=True)
 class Watches:
-    """The handler. A stream ends when `waiters` is closed."""
+    """The handler."""
 
-    store: CounterStore
-    readiness: Readiness
+    reader: CountReader
+    lifecycle: Lifecycle
     tokens: Tokens
-    waiters: Waiters
+    connections: ConnectionTable
+    clock: Clock
 
     def watch(self, request: Request) -> Response:
-        """GET /watch/NAME: stream a counter's value as server-sent events."""
-        if is_windowed(request.name):
-            self.readiness.reject_doubted_clock()
-        request.connection.reserve_stream(is_anonymous=not request.grant.token_hash)
-        # X-Accel-Buffering stops nginx from holding events back.
-        headers = (("X-Accel-Buffering", "no"),)
-        return Response(200, self._events(request), headers, "text/event-stream")
+        """GET /watch[/NAME]: stream a counter's value, and each change."""
+        fraction = ANONYMOUS_STREAM_FRACTION if request.grant.is_anonymous else STREAM_FRACTION
+        if len(self.connections.streams) >= math.ceil(fraction * self.connections.limit):
+            raise Problem(503, "the other connections are kept for requests", "connections-full")
+        self.reader.describe(request.name)  # raises now what could not be reported later
+        return Response(self._poll(request), content_type="text/event-stream")
 
-    def _events(self, request: Request) -> Stream:
-        """Yield an event after each change, and b"" when there is nothing to send."""
-        name = request.name
-        changed = threading.Event()
-        sent_fields = None
-        sent_at = 0.0  # monotonic time
+    def _poll(self, request: Request) -> Iterator[bytes]:
+        """Yield events. Polling coalesces changes, and sees new windows and revoked tokens too."""
+        previous, sent_at = None, 0.0
         try:
-            while not self.waiters.is_closed:
-                # The token file can change while the stream is open.
-                if not self.tokens.find_grant(request.head.headers).allows(Needs.READ, name):
-                    return
-                # Subscribe before reading the value, or a change between the two would be missed.
-                self.store.subscriptions.add(changed.set, name)
-                fields = describe_counter(name, self.store, self.readiness)
-                event = b""
-                if fields != sent_fields:
-                    event = f"data: {JSON.encode(fields)}\n\n".encode()
-                elif time.monotonic() > sent_at + COMMENT_INTERVAL_S:
-                    event = b":\n\n"
-                yield event
-                if event:
-                    sent_fields = fields
-                    sent_at = time.monotonic()
-                time.sleep(EVENT_INTERVAL_S)
-                changed.wait(CHECK_INTERVAL_S)
-                changed.clear()
-        except HttpError:
-            return  # the clock is in doubt; the client gets that error when it reconnects
-        finally:
-            self.store.subscriptions.remove(changed.set, name)
+            while not self.lifecycle.is_stopping and self._is_still_allowed(request):
+                joining = {"joining": True} if self.lifecycle.is_joining() else {}
+                fields = self.reader.describe(request.name) | joining
+                now = self.clock.monotonic()
+                if fields != previous:
+                    previous, sent_at = fields, now
+                    yield f"data: {json.dumps(fields)}\n\n".encode()
+                elif now > sent_at + KEEP_ALIVE_S:
+                    sent_at = now
+                    yield b": keep-alive\n\n"
+                yield b""  # a pause
+        except Rejected:
+            return  # the client learns why when it reconnects
+
+    def _is_still_allowed(self, request: Request) -> bool:
+        grant = self.tokens.authenticate(request.http.headers.get("authorization"))
+        return grant.may_read(request.name)

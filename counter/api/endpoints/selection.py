@@ -1,0 +1,134 @@
+"""Which counters a report is about, and which of their windows it may show.
+
+A report must not be silently wrong. Say that views/a@1d has 400 days, and views/b@1d was kept for
+only 30 and has been deleted since. The sum of views/ over 90 days would then lack b. So a period
+has to be within the retention of every counter that matches, and of any that used to.
+"""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from counter.api.concerns import FRESHNESS, ReadBarrier
+from counter.api.periods import PERIOD, Period
+from counter.api.router import Request
+from counter.cluster.lifecycle import Lifecycle
+from counter.crdt.cutoffs import window_expired
+from counter.errors import Invalid, Rejected
+from counter.model.calendars import Calendar
+from counter.model.names import PLAIN, WIDTH, Width, parse_width
+from counter.process.clock import Clock
+from counter.store.snapshots import Snapshot, Snapshots
+
+SELECTION = ("prefix", "window", *PERIOD, *FRESHNESS)  # its query parameters
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The counters that match a request, as of one moment.
+
+    Attributes:
+        snapshots: In name order.
+        windows: Those of the period, or None if there is no period or no counter.
+        completeness: The fields that tell the client how many nodes this covers.
+    """
+
+    snapshots: list[Snapshot]
+    windows: range | None
+    completeness: dict[str, object]
+
+    def totals(self) -> Iterator[tuple[str, int]]:
+        """Yield each counter with its current count, or with its sum if the period has one."""
+        for snapshot in self.snapshots:
+            total = snapshot.total(self.windows) if self.windows else snapshot.current_count
+            if total is not None:
+                yield snapshot.counter, total
+
+
+@dataclass(frozen=True)
+class Selector:
+    """Finds the counters for a report. Thread-safe."""
+
+    snapshots: Snapshots
+    calendar: Calendar
+    barrier: ReadBarrier
+    lifecycle: Lifecycle
+    clock: Clock
+
+    def select(self, request: Request, start: str = "", limit: float = math.inf) -> Selection:
+        """Return the matches from the name `start` on, and at least `limit` if there are so many.
+
+        Raises:
+            Rejected: The query is invalid, or a counter may have lost a window of the period.
+        """
+        query = request.query
+        period = Period.parse(query, self.calendar)
+        width = _parse_width(query["window"]) if "window" in query else None
+        if period and width is PLAIN:
+            raise Invalid("a period matches only counters with windows")
+        completeness = self.barrier.wait(request)
+        prefixes = request.grant.readable_under(query.get("prefix", ""))
+        now = self.clock.time()
+
+        if width or period:  # the counters outside the page matter too
+            matches = [s for s in self.snapshots.take_all(prefixes, now) if _has_width(s, width)]
+        else:
+            matches = self.snapshots.take_page(prefixes, now, start, limit)
+        if any(snapshot.width is not PLAIN for snapshot in matches):
+            self.lifecycle.require_clock()
+        live = [snapshot for snapshot in matches if not snapshot.has_expired()]
+
+        windows = None
+        if period and (live or width):
+            width = width or only_width(live)
+            windows = period.windows(width, self._kept_by_all(prefixes, matches, width, now))
+        elif period:
+            self._require_nothing_lost(prefixes, matches, period, now)
+        return Selection([s for s in live if s.counter >= start], windows, completeness)
+
+    def _kept_by_all(
+        self, prefixes: tuple[str, ...], matches: list[Snapshot], width: Width, now: float
+    ) -> range:
+        """Return the windows that are complete, even counting the counters that are gone."""
+        firsts = [snapshot.kept.start for snapshot in matches if snapshot.width == width]
+        if not firsts:
+            firsts = [self.snapshots.kept(prefix, width, now).start for prefix in prefixes]
+        firsts += [self.snapshots.cutoffs_under(prefix).get(width, 0) for prefix in prefixes]
+        current = self.calendar.window_at(width, now)
+        first = max(firsts, default=0)
+        return range(min(first, current), current + 1)
+
+    def _require_nothing_lost(
+        self, prefixes: tuple[str, ...], expired: list[Snapshot], period: Period, now: float
+    ) -> None:
+        """With no counter left to tell the width, an empty answer must be true for every width."""
+        widths = {snapshot.width for snapshot in expired}
+        for prefix in prefixes:
+            widths.update(self.snapshots.cutoffs_under(prefix))
+        for width in sorted(widths):
+            kept = self._kept_by_all(prefixes, expired, width, now)
+            if period.first_window(width, kept) < kept.start:
+                error = window_expired(self.calendar, width, kept.start)
+                detail = f"{error.detail}. For counters of another width, add window=WIDTH"
+                raise Rejected(error.reason, detail, since=error.fields["since"])
+
+
+def only_width(snapshots: list[Snapshot]) -> Width:
+    """Return the width that some counters have in common, or raise Invalid."""
+    widths = sorted({snapshot.width.text for snapshot in snapshots})
+    if len(widths) > 1:
+        raise Invalid(f"several kinds of counter match; add window={' or '.join(widths)}")
+    return snapshots[0].width
+
+
+def _has_width(snapshot: Snapshot, width: Width | None) -> bool:
+    """Return whether a counter has a width or, if none is given, whether it has windows."""
+    return snapshot.width == width if width else snapshot.width is not PLAIN
+
+
+def _parse_width(text: str) -> Width:
+    if text == PLAIN.text:
+        return PLAIN
+    if not WIDTH.fullmatch(text):
+        raise Invalid("window must be a width, such as 1d, or none")
+    return parse_width(text)

@@ -1,0 +1,176 @@
+"""A node's life: joining the cluster and leaving it. readiness.py has the rules."""
+
+import logging
+from collections.abc import Iterable
+from threading import Event
+from typing import Protocol
+
+from counter.cluster import readiness
+from counter.cluster.membership import Peer, PeerTable
+from counter.cluster.readiness import JoinState, Obstacle
+from counter.cluster.rpc import Message
+from counter.cluster.upkeep import Upkeep
+from counter.config import Config
+from counter.crdt.table import WriteId
+from counter.errors import Reason, Rejected
+from counter.process.threads import Runtime
+from counter.store.store import Store
+
+log = logging.getLogger("counter.node")
+
+HOLD_S = 2.0  # this soon after the start, a request waits for the node to join
+LEAVE_TIMEOUT_S = 1.0
+
+
+class Discovery(Protocol):
+    """What a node needs from Gossip, in peers.py. The package never imports that file."""
+
+    def start(self, port: int) -> None: ...
+    def contact_seeds(self) -> None: ...
+    def silent_seeds(self) -> dict[str, str]: ...
+    def sweep(self) -> None: ...
+    def send_heartbeats(self, peers: Iterable[Peer]) -> None: ...
+    def handle_heartbeat(self, request: Message) -> Message: ...
+    def leave(self, timeout_s: float) -> None: ...
+
+
+class Replication(Protocol):
+    """What a node needs from Replicator, in replication.py."""
+
+    has_writes: Event
+
+    def push_soon(self) -> None: ...
+    def sync_now(self) -> None: ...
+    def handle_sync(self, request: Message) -> Message: ...
+    def is_downloading(self) -> bool: ...
+    def wait_for_acks(self, write_id: WriteId, wanted: int, timeout_s: float) -> int: ...
+    def pull_from(self, peers: list[Peer], timeout_s: float) -> list[Peer]: ...
+
+
+class Lifecycle:
+    """Takes a node into the cluster and out of it, and says what it can do now. Thread-safe."""
+
+    def __init__(
+        self,
+        config: Config,
+        runtime: Runtime,
+        store: Store,
+        peers: PeerTable,
+        gossip: Discovery,
+        replicator: Replication,
+        upkeep: Upkeep,
+    ) -> None:
+        self.is_stopping = False
+        self._config = config
+        self._clock = runtime.clock
+        self._progress = runtime.progress
+        self._store = store
+        self._peers = peers
+        self._gossip = gossip
+        self._replicator = replicator
+        self._upkeep = upkeep
+        self._started_at = self._clock.monotonic()
+
+    def start(self, port: int) -> None:
+        """Announce this node. Call this once its port is open, and before its threads start."""
+        self._started_at = self._clock.monotonic()
+        self._gossip.start(port)
+
+    @property
+    def uptime_s(self) -> float:
+        """The time since start()."""
+        return self._clock.monotonic() - self._started_at
+
+    # Joining
+
+    def join(self) -> None:
+        """Wait until nothing stands in the way, and then become ready. Runs in its own thread."""
+
+        def is_over() -> bool:
+            return self.is_stopping or self.find_obstacle() is None
+
+        while not self._progress.wait_until(is_over, self._config.join_timeout + HOLD_S):
+            log.info("still catching up from a peer")
+        if not self.is_stopping:
+            self.become_ready()
+
+    def find_obstacle(self) -> Obstacle | None:
+        """Return why this node may still lack counts."""
+        state = JoinState(
+            # The seeds are read first, because one that responds becomes a peer.
+            has_silent_seeds=bool(self._gossip.silent_seeds()),
+            is_downloading=self._replicator.is_downloading(),
+            peers=self._peers.snapshot(),
+            has_full_copy=self._peers.has_full_copy,
+            uptime_s=self.uptime_s,
+        )
+        return readiness.find_obstacle(state, self._config)
+
+    def become_ready(self) -> None:
+        """Record that this node has joined, and tell its peers."""
+        if not self._peers.has_full_copy:
+            for seed, error in self._gossip.silent_seeds().items():
+                log.warning("going on without seed %s: %s", seed, error)
+        self._upkeep.expire()  # a data file may be full of old windows
+        log.info("ready: peers=%d", len(self._peers.active()))
+        self._peers.has_joined = True
+        self._gossip.send_heartbeats(self._peers.active())
+        self._progress.notify()
+
+    # What a request may require
+
+    def is_joining(self) -> bool:
+        """Return whether this node may lack counts. Just after the start, wait to see."""
+        if not self._peers.has_joined:
+            self._progress.wait_until(lambda: self._peers.has_joined, HOLD_S - self.uptime_s)
+        return not self._peers.has_joined
+
+    def require_joined(self) -> None:
+        """Raise Rejected if a request that depends on the counts has to go elsewhere."""
+        if self.is_joining():
+            raise Rejected(Reason.NOT_READY, "this node is still catching up; try another one")
+
+    def require_clock(self) -> None:
+        """Raise Rejected if a request that depends on the time has to go elsewhere."""
+        if readiness.is_clock_outvoted(self._peers.active()):
+            raise Rejected(Reason.TIME_UNKNOWN, "this node's clock differs from most others")
+
+    def require_ready(self) -> None:
+        """Raise Rejected, with the reasons, unless this node can serve every request now."""
+        if self.is_stopping:
+            raise Rejected(Reason.STOPPING, "this node is shutting down")
+        if not self._peers.has_joined:
+            reasons = ["this node is still joining"]
+            if obstacle := self.find_obstacle():
+                reasons.append(obstacle.value)
+            reasons += [f"{seed}: {error}" for seed, error in self._gossip.silent_seeds().items()]
+            raise Rejected(Reason.NOT_READY, "; ".join(reasons))
+        self.require_clock()
+
+    # Leaving
+
+    def drain(self) -> None:
+        """Stop counting, get everything to the peers, and leave the cluster."""
+        self.is_stopping = True
+        self._store.ownership.close()
+        successors = [peer for peer in self._peers.reachable() if peer.has_joined]
+        if successors:
+            self._store.ownership.hand_off_all(successors[0].member.id)
+        self._wait_for_peers_to_catch_up()
+        self._warn_of_unconfirmed_writes()
+        self._gossip.leave(LEAVE_TIMEOUT_S)
+
+    def _wait_for_peers_to_catch_up(self) -> None:
+        vector = self._store.vector()
+        self._gossip.contact_seeds()
+        self._replicator.sync_now()
+        self._progress.wait_until(
+            lambda: readiness.is_safe_to_stop(self._peers.snapshot(), vector),
+            self._config.drain_timeout,
+        )
+
+    def _warn_of_unconfirmed_writes(self) -> None:
+        estimate = self._store.ownership.estimate_unconfirmed
+        at_risk = min((estimate(peer.vector) for peer in self._peers.known()), default=0)
+        if at_risk and not self._config.data:
+            log.warning("no peer has confirmed the last increments: about %d", at_risk)

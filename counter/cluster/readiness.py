@@ -1,0 +1,77 @@
+"""When a node may call itself ready, and when it may stop. These decisions are pure functions.
+
+A rolling restart relies on both. If a node were ready while it is empty, the next one to be
+stopped could be the last that has the counts.
+"""
+
+import enum
+from dataclasses import dataclass
+
+from counter.cluster.guarded_time import MAX_SKEW_S
+from counter.cluster.membership import Peer
+from counter.config import Config
+from counter.crdt.table import Vector, covers
+
+HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
+
+
+class Obstacle(enum.Enum):
+    """Why a node has not joined yet. GET /readyz shows the value."""
+
+    CATCHING_UP = "it is fetching the counts from a peer"
+    NODE_MISSING = "a seed or a former peer has not responded"
+    JUST_STARTED = "it is waiting to see if it is another node's seed"
+
+
+@dataclass(frozen=True, kw_only=True)
+class JoinState:
+    """What a starting node has seen so far."""
+
+    peers: list[Peer]  # a snapshot of those that are active or dead
+    has_silent_seeds: bool
+    is_downloading: bool
+    has_full_copy: bool  # whether it has had everything that a joined peer had
+    uptime_s: float
+
+
+def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
+    """Return why a node may still lack counts. The first line that applies decides.
+
+    What it has seen                                 It waits
+    all the counts of a peer that has joined         no longer
+    a peer with counts that it has yet to fetch      for as long as that takes
+    nothing from a seed, or from a former peer       until --join-timeout
+    none of these, so the cluster may be new         for one round of other nodes' seeds
+    """
+    if state.has_full_copy:
+        return None
+    if _has_counts_to_fetch(state):
+        return Obstacle.CATCHING_UP
+    if state.has_silent_seeds or not all(peer.has_synced for peer in state.peers):
+        has_timed_out = state.uptime_s >= config.join_timeout
+        return None if has_timed_out else Obstacle.NODE_MISSING
+    could_still_be_found = state.uptime_s < config.seed_interval + HEARTBEAT_TRAVEL_S
+    return Obstacle.JUST_STARTED if could_still_be_found else None
+
+
+def _has_counts_to_fetch(state: JoinState) -> bool:
+    if state.is_downloading:  # a slow link may be too busy for heartbeats
+        return True
+    # A peer that is itself still joining may have counts too, from its data file.
+    return any(peer.has_joined or not peer.has_synced for peer in state.peers if peer.is_in_touch)
+
+
+def is_clock_outvoted(active_peers: list[Peer]) -> bool:
+    """Return whether the clocks of most nodes, counting this one, disagree with ours."""
+    disagreeing = sum(abs(peer.skew_s) > MAX_SKEW_S for peer in active_peers)
+    nodes = len(active_peers) + 1
+    return disagreeing > nodes / 2
+
+
+def is_safe_to_stop(peers: list[Peer], own_vector: Vector) -> bool:
+    """Return whether our counts are with every peer that we can reach, and with at least one."""
+    if not peers:
+        return True  # there is nobody to wait for
+    lacking = [peer for peer in peers if not covers(peer.vector, own_vector)]
+    has_a_copy = len(lacking) < len(peers)
+    return has_a_copy and not any(peer.is_in_touch for peer in lacking)

@@ -1,0 +1,145 @@
+"""When to free old windows, expired idempotency records and deleted counters. One rule covers all:
+
+    A node frees something only when the other members can no longer need it.
+
+A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. The
+exception is a node that would fill up by waiting. It logs a warning and goes on without the members
+that are out of reach, and so may count their retries twice, or see deleted amounts come back.
+
+The decisions come first, as pure functions of a snapshot of the peers. Upkeep carries them out.
+"""
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from counter.cluster.guarded_time import GuardedClock
+from counter.cluster.membership import Peer, PeerTable
+from counter.config import Config
+from counter.crdt.table import Vector, covers
+from counter.model.retention import Policy
+from counter.store.store import Store
+
+log = logging.getLogger("counter.upkeep")
+
+UPKEEP_INTERVAL_S = 5.0
+EXPIRY_GRACE_S = 60.0  # covers the skew, and requests that are under way
+PULL_TIMEOUT_S = 5.0
+
+# How much of its limits a node fills while it waits for members that are out of reach.
+WINDOWS_PRESSURE = 0.25
+KEYS_PRESSURE = 0.5
+GARBAGE_PRESSURE = 0.1
+
+
+def read_clocks(now: float, peers: list[Peer]) -> list[float]:
+    """Return the time on our clock, and on that of each active peer."""
+    return [now, *(now + peer.skew_s for peer in peers if peer.is_active)]
+
+
+def expiry_time(now: float, peers: list[Peer], *, wait_for_absent: bool) -> float | None:
+    """Return a time that has passed for every member, or None if nothing may expire yet.
+
+    A peer's time stops where we last had all of its rows. If it is 12:00 here, B's clock says
+    11:58, and C has been dead since we synced with it at 11:30, then the result is 11:29, or
+    11:57 without waiting for C. So a clock that runs ahead destroys nothing, and two nodes that
+    counted the same request keep their idempotency records until they have met.
+    """
+    times = read_clocks(now, peers)
+    for peer in peers:
+        if peer.is_in_touch or wait_for_absent:
+            if peer.synced_until is None:
+                return None
+            times.append(peer.synced_until)
+    return min(times) - EXPIRY_GRACE_S
+
+
+def retention_policies(config: Config, peers: list[Peer]) -> frozenset[Policy]:
+    """Return the --keep rules of every member. A dead one's stand until it is forgotten."""
+    peer_policies = [Policy.parse(peer.member.keep) for peer in peers]
+    return frozenset([Policy.parse(config.keep), *peer_policies])
+
+
+def is_stable(vector: Vector, before: list[Peer], after: list[Peer]) -> bool:
+    """Return whether every member has a vector, given the peers before and after a pull.
+
+    If a member came or went during the pull, rows may have moved without our seeing them.
+    """
+    is_same_membership = {p.member.id for p in before} == {p.member.id for p in after}
+    return is_same_membership and all(covers(peer.vector, vector) for peer in after)
+
+
+@dataclass
+class Upkeep:
+    """Frees memory as far as the rule above allows. For one thread at a time."""
+
+    config: Config
+    store: Store
+    peers: PeerTable
+    pull_from: Callable[[list[Peer], float], list[Peer]]  # returns those that were late
+    clock: GuardedClock
+    overridden: set[str] = field(default_factory=set)  # what is freed in spite of the rule
+
+    def run(self) -> None:
+        """Free what can be freed. Runs every few seconds."""
+        if self.peers.has_joined:  # until then, we have not seen the other clocks and policies
+            self.expire()
+            self.collect_garbage()
+            self.store.collector.forget_parsed_names()
+
+    def expire(self) -> None:
+        """Free the windows and the idempotency records that have expired for every member."""
+        peers = self.peers.snapshot()
+        peer_times = [p.synced_until for p in peers if p.is_in_touch and p.synced_until is not None]
+        now = self.clock.read(peer_times)
+        self._expire_windows(now, peers)
+        self._expire_keys(now, peers)
+
+    def _expire_windows(self, now: float, peers: list[Peer]) -> None:
+        config, usage = self.config, self.store.usage()
+        fullness = max(usage.counters / config.max_counters, usage.windows / config.max_windows)
+        earliest = self._expiry_time("old windows", now, peers, fullness >= WINDOWS_PRESSURE)
+        if earliest is not None:
+            policies, latest = retention_policies(config, peers), max(read_clocks(now, peers))
+            self.store.collector.expire_windows(policies, earliest=earliest, latest=latest)
+
+    def _expire_keys(self, now: float, peers: list[Peer]) -> None:
+        fullness = self.store.usage().idempotency_keys / self.config.max_idempotency_keys
+        before = self._expiry_time("idempotency keys", now, peers, fullness >= KEYS_PRESSURE)
+        if before is not None:
+            self.store.collector.expire_keys(before)
+
+    def _expiry_time(
+        self, what: str, now: float, peers: list[Peer], is_under_pressure: bool
+    ) -> float | None:
+        is_anyone_absent = not all(peer.is_in_touch for peer in peers)
+        self._log_override(what, is_overriding=is_under_pressure and is_anyone_absent)
+        return expiry_time(now, peers, wait_for_absent=not is_under_pressure)
+
+    def collect_garbage(self) -> None:
+        """Free deleted counters. One call leaves tombstones, and the next one purges those."""
+        garbage_rows = self.store.usage().garbage_rows
+        if garbage_rows == 0:
+            return
+        vector = self.store.vector()
+        is_safe = self._sync_with_every_member(vector)
+        is_under_pressure = garbage_rows > GARBAGE_PRESSURE * self.config.max_windows
+        self._log_override("deleted counters", is_overriding=is_under_pressure and not is_safe)
+        if is_safe or is_under_pressure:
+            self.store.collector.collect(stable=vector)
+
+    def _sync_with_every_member(self, vector: Vector) -> bool:
+        """Return whether all have our resets, and we have all that they counted before those."""
+        members = self.peers.known()
+        if not all(peer.is_reachable and peer.has_joined for peer in members):
+            return False  # a peer that is still joining is sent no rows
+        late = self.pull_from(members, PULL_TIMEOUT_S)
+        return not late and is_stable(vector, before=members, after=self.peers.snapshot())
+
+    def _log_override(self, what: str, *, is_overriding: bool) -> None:
+        """Warn once, each time that memory pressure begins to override the rule."""
+        if not is_overriding:
+            self.overridden.discard(what)
+        elif what not in self.overridden:
+            self.overridden.add(what)
+            log.warning("memory is filling up: freeing %s without waiting for absent peers", what)

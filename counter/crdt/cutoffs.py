@@ -1,0 +1,73 @@
+"""Which windows can still be read: those that --keep allows, and that no node has deleted.
+
+The retention may be raised after windows have been deleted, and these must not read as 0:
+
+    1. With @1d=30, a node deletes day 69 on day 100. It first writes the *cutoff* 70.
+    2. The cutoff reaches the peers and the data file no later than the gap does.
+    3. The nodes restart with @1d=400. Day 70 is kept from now on, and reading day 69 is an error.
+"""
+
+from counter.crdt.slots import Cutoff
+from counter.crdt.table import Table
+from counter.errors import Reason, Rejected
+from counter.model.calendars import Calendar
+from counter.model.names import PLAIN, Width, parse_width
+from counter.model.retention import Policy, Scope
+
+
+class Cutoffs:
+    """The cutoffs in the table, together with this node's policy. Not thread-safe."""
+
+    def __init__(self, table: Table, calendar: Calendar, policy: Policy) -> None:
+        self._table = table
+        self._calendar = calendar
+        self._policy = policy
+        self._first_windows: dict[Cutoff, int] = {}
+
+    def kept(self, counter: str, width: Width, now: float) -> range:
+        """Return the windows of a counter that can be read, up to the current one."""
+        if width is PLAIN:
+            return range(1)
+        current = self._calendar.window_at(width, now)
+        first = max(0, current - self._policy.keep(counter, width))
+        for cutoff, window in self._first_windows.items():
+            if window > first and cutoff.scope.width == width.text:
+                if cutoff.scope.includes(counter):
+                    first = min(window, current)  # a wrong clock must not block all writes
+        return range(first, current + 1)
+
+    def under(self, prefix: str) -> dict[Width, int]:
+        """Return, by width, the first window that no counter with this prefix can have lost."""
+        firsts: dict[Width, int] = {}
+        for cutoff, window in self._first_windows.items():
+            if cutoff.scope.includes(prefix) or cutoff.scope.prefix.startswith(prefix):
+                width = parse_width(cutoff.scope.width)
+                firsts[width] = max(firsts.get(width, 0), window)
+        return firsts
+
+    def advance(self, replica: str, scope: Scope, deleted: int, now: float) -> None:
+        """Move a scope's cutoff past a window that is about to be deleted.
+
+        The new row replaces the scope's others, including any that a wrong clock put in the future.
+        """
+        current = self._calendar.window_at(parse_width(scope.width), now)
+        others = [cutoff for cutoff in self._first_windows if cutoff.scope == scope]
+        if any(deleted < self._first_windows[cutoff] <= current for cutoff in others):
+            return
+        for cutoff in others:
+            self._table.remove(replica, cutoff)
+        self._table.write(replica, Cutoff(scope, replica), deleted + 1)
+
+    def on_change(self, cutoff: Cutoff, window: int | None) -> None:
+        """Take note of a cutoff's new value. None means that it has been removed."""
+        if window is None:
+            del self._first_windows[cutoff]
+        else:
+            self._first_windows[cutoff] = window
+
+
+def window_expired(calendar: Calendar, width: Width, first_kept: int) -> Rejected:
+    """Return the error for reading or writing a window before the first one that is kept."""
+    since = calendar.label(width, first_kept)
+    detail = f"windows of {width.text} are kept only since {since}; see --keep"
+    return Rejected(Reason.WINDOW_EXPIRED, detail, since=since)
