@@ -1,75 +1,101 @@
-"""The client's public API: `Counters`."""
+"""The public API: `Counters`."""
 
+import contextlib
+import csv
+import io
 import json
 import math
+import re
+import secrets
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
-from datetime import tzinfo
-from functools import partial
-from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Literal
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from urllib.parse import quote
 
-from . import cluster
+from urllib3.exceptions import HTTPError
+
 from .buffer import Buffer
-from .names import split_batch
-from .reports import ReadOptions, Reports, warn_if_incomplete
-from .results import (
-    Cluster,
-    Count,
-    CounterError,
-    MayHaveCounted,
-    NotCounted,
-    NotSafeYet,
-    Unreachable,
-)
-from .times import Time, format_time
-from .transport.node import Outcome, Request, Response, log
-from .transport.own_writes import OwnWrites
-from .transport.process import ProcessLocal
-from .transport.router import INITIAL_BACKOFF_S, MAX_BACKOFF_S, Router
-from .transport.sessions import new_key, part_key
-from .transport.settings import load_settings
-from .transport.streams import EventStreams
+from .errors import CounterError, Unreachable
+from .settings import Settings
+from .transport import MAX_BACKOFF_S, Reply, Request, Transport
+from .values import Count, Receipt, Row, Sum, Time, parse_time, to_text
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack  # in `typing` from Python 3.11
 
-NO_KEY = ""  # passing this key to `increment` turns deduplication off
+PAGE_SIZE = 1000
+REPLAYED = "Idempotent-Replayed"
 MAX_SERVER_WAIT_S = 60.0
-MAX_TRACKED_REPLICAS = 8
+# The apostrophe that a node puts before a formula in CSV, so that no spreadsheet runs it.
+FORMULA_ESCAPE = re.compile(r"""(?<![^,;])'(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])""")
 
 
-class Counters(Reports):
-    """A client for a whole cluster. Create one per process; it is thread-safe and fork-safe.
+class WriteOptions(TypedDict, total=False):
+    """The keyword arguments of every write.
 
-    Unless a method says otherwise, it raises `Refused` if the cluster rejects the request,
-    `Unreachable` if no node accepts it before the deadline, and ValueError for an empty name or
-    a malformed key. Writes can also raise `MayHaveCounted` and `NotSafeYet`; see `increment`.
+    Attributes:
+        key: Calls with the same key count once. By default, each call generates one. "" sends
+            none, so a failover may count twice.
+        key_ttl: How many seconds your `key` lasts, from 60 to 40 days' worth. By default, the
+            node decides, and normally keeps it for an hour.
+        acks: Wait until this many nodes have applied the write.
+        durable: Wait until the write is on disk.
+        deadline: Overrides the client's deadline.
+    """
+
+    key: str | None
+    key_ttl: float | None
+    acks: int
+    durable: bool
+    deadline: float | None
+
+
+class ReadOptions(TypedDict, total=False):
+    """The keyword arguments of every read. A period is `at`, `last`, or `start` and `end`.
+
+    Attributes:
+        at: Read the window that contains this time.
+        last: Read this many windows, or "all" that are retained, ending with the current one.
+        start: Read from the window that starts at this time.
+        end: Stop before this time, instead of after the current window.
+        fresh: Include everything that any node counted before this call, or fail. "active"
+            skips the nodes that the cluster considers dead.
+        after: The `id` of a write that the result must include.
+        deadline: Overrides the client's deadline.
+    """
+
+    at: Time | None
+    last: int | Literal["all"] | None
+    start: Time | None
+    end: Time | None
+    fresh: bool | Literal["active"]
+    after: str | None
+    deadline: float | None
+
+
+class Counters:
+    """A client for a whole cluster. Create one and share it; it is thread-safe and fork-safe.
+
+    All calls about one counter go to the same node while that is healthy, so they see each
+    other at once. Batches and reports cover several nodes' counters, and can lag by the
+    replication delay unless the read has `fresh` or `after`.
+
+    Any call can raise `Refused` or `Unreachable`, and a write also `MayHaveCounted` or
+    `NotSafeYet`.
 
     Args:
-        servers: Node URLs, as a list or separated by commas. Defaults to $COUNTER_SERVERS,
-            then to http://localhost:8080.
-        token: The API token. Defaults to one given in a URL (http://:TOKEN@box1:8080), then
-            to $COUNTER_TOKEN, then to the contents of $COUNTER_TOKEN_FILE.
+        servers: Node URLs, as a list or separated by commas. Give all clients the same ones.
+            Defaults to $COUNTER_SERVERS, then to http://localhost:8080.
+        token: The API token. Defaults to one in a URL (http://:TOKEN@box1:8080), then to
+            $COUNTER_TOKEN, then to the contents of $COUNTER_TOKEN_FILE.
         ca_file: Certificates to trust for HTTPS. Defaults to $COUNTER_CA.
         cert: The paths of a client certificate and its private key.
-        timeout: Seconds allowed for one attempt at one node. Reports get most of `deadline`.
-        connect_timeout: Seconds allowed for a TCP handshake.
-        deadline: Seconds allowed for a whole call, including retries.
-        connect_deadline: A shorter deadline that applies while no node accepts connections.
-            With 0, calls fail immediately during an outage.
-        own_writes: Make every read except `watch` include this client's earlier writes,
-            whichever node responds.
-        discover: Ask `servers` for their peers, and send requests to those as well. Turn this
-            off if `servers` is a proxy that requests must not bypass.
-        sticky: Send a counter's reads and writes to the same node while it is healthy. By
-            default, only increments with `min` or `max` are routed this way.
-
-    Raises:
-        ValueError: A URL or the token is malformed.
-        OSError: A token or certificate file cannot be read.
+        timeout: Seconds to wait for one node before trying the next.
+        deadline: Seconds allowed for a whole call. A stalled DNS lookup can exceed it.
+        retry_window: Seconds that nodes remember a generated key beyond the deadline. That is
+            how long you may retry with `error.key`. Each key costs every node about 250 bytes.
+        fail_fast: Give up as soon as every node is down, instead of waiting for one to return.
     """
 
     def __init__(
@@ -80,32 +106,27 @@ class Counters(Reports):
         ca_file: str | None = None,
         cert: tuple[str, str] | None = None,
         timeout: float = 2.0,
-        connect_timeout: float = 0.5,
         deadline: float = 10.0,
-        connect_deadline: float = math.inf,
-        own_writes: bool = True,
-        discover: bool = True,
-        sticky: bool = False,
+        retry_window: float = 120.0,
+        fail_fast: bool = False,
     ) -> None:
-        urls, options = load_settings(servers, token, ca_file, cert, connect_timeout)
-        self._router = Router(urls, options, timeout, connect_deadline, discover)
+        self.deadline = deadline
+        self.retry_window = max(retry_window, 60)  # the shortest TTL that nodes accept
         self._timeout = timeout
-        self._deadline_s = deadline
-        self._sticky = sticky
-        self._own_writes = OwnWrites(MAX_TRACKED_REPLICAS if own_writes else 0)
-        self._streams = ProcessLocal(EventStreams)
+        self._transport = Transport(Settings(servers, token, ca_file, cert), timeout, fail_fast)
 
     def close(self) -> None:
-        """Close all connections and stop every `watch`. The client remains usable."""
-        if streams := self._streams.pop():
-            streams.close()
-        self._router.close()
+        """Close idle connections. The client remains usable."""
+        for node in self._transport.nodes:
+            node.close()
 
     def __enter__(self) -> "Counters":
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    # Writes
 
     def increment(
         self,
@@ -115,335 +136,226 @@ class Counters(Reports):
         min: int | None = None,
         max: int | None = None,
         at: Time | None = None,
-        key: str | None = None,
-        key_ttl: float | None = None,
-        acks: int = 1,
-        durable: bool = False,
-        deadline: float | None = None,
+        **options: "Unpack[WriteOptions]",
     ) -> Count:
-        """Add `amount` to a counter exactly once and return the new value.
+        """Add `amount` to a counter exactly once, and return the new value.
 
         Args:
             name: A counter name, optionally with a window such as "visits@1h".
-            amount: May be negative. Pass 0 to check `min` or `max` without counting.
-            min: Reject the increment if the result would be lower.
-            max: Reject the increment if the result would be higher. All clients send a
-                counter's bounded increments to the same node while it is healthy.
-            at: When the event happened, which selects the window: an aware datetime, Unix time,
-                a date in any time zone, or a string such as "2026-11".
-            key: Calls with the same key count once. By default, a key is generated. "" turns
-                deduplication off, so a retry after a lost response may count twice.
-            key_ttl: How long your `key` lasts, from 60 seconds to 40 days. By default, and for a
-                generated key, that is the node's --idempotency-window, normally an hour.
-            acks: Wait until this many nodes have applied the increment.
-            durable: Wait until the increment is on disk.
-            deadline: Overrides the client's deadline, in seconds.
-
-        Raises:
-            OutOfBounds: The result would cross `min` or `max`. Nothing was counted.
-            Refused: The request is invalid, forbidden or over a limit. Nothing was counted.
-            Unreachable: No node accepted the request in time. Nothing was counted.
-            MayHaveCounted: The response was lost. Retry with `key=error.key`.
-            NotSafeYet: The increment was counted, but `acks` or `durable` timed out.
-            ValueError: `name` is empty, `key` is not visible ASCII, or `at` has no time zone.
+            amount: May be negative, or 0 to check `min` or `max` without counting.
+            min: Raise `OutOfBounds` instead if the result would be lower.
+            max: Raise `OutOfBounds` instead if the result would be higher.
+            at: When the event happened, which selects the window.
         """
-        query = {"amount": amount, "min": min, "max": max, "at": format_time(at)}
-        query |= self._wait_options(acks, durable, deadline)
-        request = self._counter_request("POST", "increment", name, query)
-        ends_at = self._ends_at(deadline)
-        if amount == 0:  # nothing is written, so no key is needed and there is no id to track
-            return self._router.call(request, ends_at).count()
-        if key == NO_KEY:
-            return self._track_write(self._router.call, request, ends_at).count()
-        return self._write(request, key, key_ttl, ends_at).count()
+        request = _about(name, "POST", "/increment", amount=amount, min=min, max=max, at=at)
+        return _count(self._write(request, **options))
 
     def increment_many(
         self,
         amounts: Mapping[str, int],
         *,
         at: Time | None = None,
+        **options: "Unpack[WriteOptions]",
+    ) -> dict[str, int]:
+        """Add {name: amount} to up to 1,000 counters atomically, and return their new values."""
+        body = json.dumps(dict(amounts)).encode()
+        request = Request("POST", "/increments", {"at": at}, min(amounts, default=""), body)
+        return dict(self._write(request, **options).json["counts"])
+
+    def reset(
+        self, name: str, to: int = 0, *, at: Time | None = None, **options: "Unpack[WriteOptions]"
+    ) -> Count:
+        """Set a counter, or its window at `at`. Concurrent increments are added on top."""
+        return _count(self._write(_about(name, "POST", "/reset", to=to, at=at), **options))
+
+    def delete(self, name: str, **options: "Unpack[WriteOptions]") -> Count:
+        """Erase a counter with all its windows."""
+        return _count(self._write(_about(name, "DELETE", "/count"), **options))
+
+    def write_rows(
+        self,
+        rows: Iterable[Row],
+        *,
+        replace: bool = False,
+        dry_run: bool = False,
+        **options: "Unpack[WriteOptions]",
+    ) -> Receipt:
+        """Add up to 1,000 rows, each at its own time, and skip those that cannot be counted.
+
+        With `replace`, set their counters or windows instead. With `dry_run`, change nothing.
+        """
+        rows = list(rows)
+        body = json.dumps([[name, at and to_text(at), amount] for name, at, amount in rows])
+        query = {"mode": "set" if replace else None, "dry_run": dry_run or None}
+        request = Request("POST", "/bulk", query, rows[0].name, body.encode(), is_bulk=True)
+        reply = self._write(request, **options)
+        rejected = [(rows[each["row"]], each["detail"]) for each in reply.json["rejected"]]
+        return Receipt(rejected, REPLAYED in reply.http.headers)
+
+    def buffer(self, *, interval: float = 1.0, capacity: int = 100_000) -> Buffer:
+        """Return a buffer that holds up to `capacity` sums, and sends every `interval` seconds."""
+        return Buffer(self, interval, capacity)
+
+    # Reads of one counter
+
+    def count(self, name: str = "default", **options: "Unpack[ReadOptions]") -> int:
+        """Return a counter's value, its current window's, or its sum over a period."""
+        fields = self._read(_about(name, "GET", "/count"), **options).json
+        return int(fields.get("total", fields["count"]))
+
+    def windows(self, name: str, **options: "Unpack[ReadOptions]") -> list[tuple[datetime, int]]:
+        """Return (start, count) for each window in a period, by default all, oldest first."""
+        if all(options.get(option) is None for option in ("at", "last", "start", "end")):
+            options["last"] = "all"
+        fields = self._read(_about(name, "GET", "/count"), **options).json
+        return _windows(fields.get("windows") or [(fields["window"]["start"], fields["count"])])
+
+    def watch(self, name: str = "default") -> Iterator[int]:
+        """Yield a counter's value now and whenever it changes. Outages are waited out."""
+        request = _about(name, "GET", "/watch")
+        previous = None
+        while True:
+            with contextlib.suppress(Unreachable, HTTPError):
+                for event in _events(self._transport.send(request, self.deadline)):
+                    if event["count"] != previous and not event.get("joining"):
+                        previous = event["count"]
+                        yield previous
+            time.sleep(MAX_BACKOFF_S)
+
+    # Reports on all counters with a prefix. `window` selects one width, such as "1d", or with
+    # "none" the plain counters. A report that cannot be exact raises Refused.
+
+    def top(
+        self,
+        prefix: str = "",
+        limit: int = 10,
+        *,
+        window: str | None = None,
+        **options: "Unpack[ReadOptions]",
+    ) -> list[tuple[str, int]]:
+        """Return (name, count) for the largest counters with a prefix, up to 1,000."""
+        request = _report("/counts", prefix, window, order="value", limit=limit)
+        return list(self._read(request, **options).json["counts"].items())
+
+    def counts(
+        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
+    ) -> Iterator[tuple[str, int]]:
+        """Yield (name, count) for every counter with a prefix, by name, a page at a time."""
+        page: Mapping[str, Any] = {}
+        while not page or page["next"]:
+            request = _report("/counts", prefix, window, start=page.get("next"), limit=PAGE_SIZE)
+            page = self._read(request, **options).json
+            yield from page["counts"].items()
+
+    def sum(
+        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
+    ) -> Sum:
+        """Add up the counters with a prefix, in total and window by window."""
+        fields = self._read(_report("/sum", prefix, window), **options).json
+        return Sum(fields["total"], fields["counters"], _windows(fields["windows"]))
+
+    def rows(
+        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
+    ) -> Iterator[Row]:
+        """Return (name, start, count) for each written window, all from one moment."""
+        lines = csv.reader(io.StringIO(self.export(prefix, window=window, **options)))
+        next(lines)  # the header
+        return (
+            Row(FORMULA_ESCAPE.sub("", name), parse_time(start) if start else None, int(count))
+            for name, start, count in lines
+        )
+
+    def export(
+        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
+    ) -> str:
+        """Return `rows` as CSV. A download that is cut short is retried, never returned."""
+        request = _report("/counts", prefix, window, format="csv")
+        return self._read(request, **options).http.data.decode()
+
+    # The nodes
+
+    def ping(self, *, deadline: float | None = None) -> None:
+        """Raise `Unreachable` unless some node is ready."""
+        self._read(Request("GET", "/readyz"), deadline=deadline)
+
+    def peers(self) -> dict[str, Mapping[str, Any] | CounterError]:
+        """Return each server's response to GET /peers, or else its error, by URL."""
+        answers: dict[str, Mapping[str, Any] | CounterError] = {}
+        for node in self._transport.nodes:
+            try:
+                answers[node.url] = node.send(Request("GET", "/peers"), self._timeout).json
+            except CounterError as error:
+                answers[node.url] = error
+        return answers
+
+    def _write(
+        self,
+        request: Request,
+        *,
         key: str | None = None,
         key_ttl: float | None = None,
         acks: int = 1,
         durable: bool = False,
         deadline: float | None = None,
-    ) -> dict[str, Count]:
-        """Add {name: amount} to several counters and return their new values.
-
-        A batch of up to 1,000 names and 63 KiB is atomic; a larger one is sent in parts. The
-        keyword arguments are those of `increment`, except that deduplication cannot be turned
-        off: an empty `key` is replaced with a generated one.
-
-        Raises:
-            NotCounted: The batch was rejected, or no node accepted it. Nothing was counted.
-            NotSafeYet: A single-part batch was counted, but `acks` or `durable` timed out.
-            MayHaveCounted: Some parts may have been counted. Retry the whole batch with
-                `key=error.key` to complete it.
-        """
-        query = {"at": format_time(at), **self._wait_options(acks, durable, deadline)}
-        ends_at = self._ends_at(deadline)
-        parts = [
-            Request("POST", "/increments", query, json.dumps(part).encode())
-            for part in split_batch(amounts)
-        ]
-        if len(parts) == 1:
-            return self._write(parts[0], key, key_ttl, ends_at).counts()
-        # A retry resends every part, so the cluster must remember the key of each part. Session
-        # keys cannot be used, because a node remembers only the latest key of a session.
-        if not key:
-            key, key_ttl = new_key(self._router.clock.now()), None
-        return self._write_parts(parts, key, key_ttl, ends_at)
-
-    def reset(
-        self,
-        name: str,
-        to: int = 0,
-        *,
-        at: Time | None = None,
-        key: str | None = None,
-        key_ttl: float | None = None,
-    ) -> Count:
-        """Set a counter, or its window at `at` (by default, now), to `to` and return its value.
-
-        Concurrent increments that have not reached the node yet are added on top. `key` and
-        `key_ttl` work as in `increment_many`.
-
-        Raises:
-            NotCounted: The reset was rejected, or no node accepted it. Nothing was changed.
-            MayHaveCounted: The response was lost. Retry with `key=error.key`.
-        """
-        request = self._counter_request("POST", "reset", name, {"to": to, "at": format_time(at)})
-        return self._write(request, key, key_ttl, self._ends_at()).count()
-
-    def delete(self, name: str, *, key: str | None = None, key_ttl: float | None = None) -> Count:
-        """Erase a counter with all its windows. Otherwise, this works like `reset`."""
-        request = self._counter_request("DELETE", "count", name, {})
-        return self._write(request, key, key_ttl, self._ends_at()).count()
-
-    def buffer(
-        self,
-        *,
-        interval: float = 0.05,
-        most: int = 100_000,
-        acks: int = 1,
-        tz: tzinfo | None = None,
-    ) -> Buffer:
-        """Return a buffer that sums increments and sends them in the background.
-
-        Args:
-            interval: Seconds between batches.
-            most: The buffer's capacity, in distinct counters and windows. When it is full,
-                increments of any other counter are dropped.
-            acks: The number of nodes that should apply each batch.
-            tz: The time zone in which days, weeks and months begin, such as
-                `ZoneInfo("Asia/Tokyo")`. Defaults to UTC.
-        """
-        write = partial(self._write_buffered, acks=acks)
-        return Buffer(write, self._router.clock, interval, most, self._deadline_s, tz)
-
-    def count(self, name: str = "default", **options: "Unpack[ReadOptions]") -> Count:
-        """Return a counter's value or its sum over a period, or 0 if it does not exist.
-
-        A period is one of `at`, `last`, or `start` with an optional `end`. Without one, a
-        windowed counter's current window is read. Times are as for `increment`.
-
-        Keyword Args:
-            at: Read the window that contains this time.
-            last: Read this many windows, ending with the current one.
-            start: Read the windows from this time on, which must be the start of a window.
-            end: Stop before this time, instead of after the current window.
-            fresh: Include everything that any node counted before this call, or fail.
-                "active" skips nodes that the cluster considers dead.
-            after: The id of an increment that the value must include.
-            deadline: Overrides the client's deadline, in seconds.
-        """
-        response = self._read_counter(name, **options)
-        return response.count(response.json.get("total"))
-
-    def watch(self, name: str = "default") -> Iterator[Count]:
-        """Yield a counter's value now and as it changes, until `close` is called.
-
-        An outage does not raise `Unreachable`; the client keeps trying to reconnect.
-        """
-        streams = self._streams.get()
-        request = self._counter_request("GET", "watch", name, {})
-        previous = None
-        while not streams.closed.is_set():
-            try:
-                response = self._router.call(request, self._ends_at())
-            except Unreachable:
-                streams.closed.wait(MAX_BACKOFF_S)
-                continue
-            for value in streams.read(response):
-                if value != previous:
-                    yield response.count(value)
-                previous = value
-            streams.closed.wait(INITIAL_BACKOFF_S)  # a stopping node ends streams instantly
-
-    def now(self) -> float:
-        """Return the Unix time on a node's clock. A node is asked at most once a minute."""
-        self._router.clock.sync(self._ends_at())
-        return self._router.clock.now()
-
-    def writable_prefixes(self) -> tuple[str, ...]:
-        """Return the prefixes of the counters that the token may change. "" covers them all."""
-        response = self._router.call(Request("GET", "/permissions"), self._ends_at())
-        return tuple(response.json["write"])
-
-    def peers(self, *, deadline: float | None = None) -> Cluster:
-        """Ask every node for its view of the cluster, and report where they disagree.
-
-        Raises:
-            Unreachable: No node responded. If only some fail, they are listed as problems.
-        """
-        return cluster.compare_views(self._router.survey(self._ends_at(deadline)))
-
-    def forget(self, address: str) -> None:
-        """Remove a dead peer that will not come back, so that fresh reads stop waiting for it.
-
-        Args:
-            address: The peer's HOST:PORT, as `peers` shows it.
-
-        Raises:
-            ValueError: No node has a dead peer with this address.
-        """
-        cluster.forget(self._router, self.peers(), address)
-
-    def inspect(self, url: str, path: str) -> Response:
-        """GET a path such as "/metrics" from one of the nodes in `peers`, without failover.
-
-        Failures are returned rather than raised. `status` is 0 if there was no response.
-        """
-        return self._router.probe(url, Request("GET", path))
-
-    def _write(
-        self, request: Request, key: str | None, key_ttl: float | None, ends_at: float
-    ) -> Response:
-        """Apply a write exactly once, under the caller's key or else a generated one."""
+    ) -> Reply:
+        deadline = self.deadline if deadline is None else deadline
+        if key is None:
+            key, key_ttl = secrets.token_urlsafe(16), max(deadline, 0) + self.retry_window
         if key:
-            request = replace(request, key=key, key_ttl=key_ttl)
-            return self._track_write(self._router.call, request, ends_at)
-        return self._track_write(self._router.call_with_new_key, request, ends_at)
-
-    def _write_buffered(
-        self,
-        amounts: Mapping[str, int],
-        *,
-        at: Time | None,
-        key: str | None,
-        acks: int,
-        deadline: float,
-    ) -> None:
-        """Write one of a buffer's batches.
-
-        Too few acks only cause a warning, since waiting for more would delay all later batches.
-        """
-        query = {
-            "at": format_time(at),
-            **self._wait_options(acks, durable=False, deadline=deadline),
-        }
-        body = json.dumps(amounts).encode()
-        request = Request("POST", "/increments", query, body, best_effort=True)
-        response = self._write(request, key, key_ttl=None, ends_at=self._ends_at(deadline))
-        if response.outcome is Outcome.NOT_SAFE:
-            log.warning("batch is under-replicated: acks=%d", response.count().acks)
-
-    def _write_parts(
-        self, parts: list[Request], key: str, key_ttl: float | None, ends_at: float
-    ) -> dict[str, Count]:
-        """Apply the parts of a batch in order, each under a key derived from `key`."""
-        counts: dict[str, Count] = {}
-        for index, request in enumerate(parts):
-            try:
-                counts |= self._write(request, part_key(key, index), key_ttl, ends_at).counts()
-            except CounterError as error:
-                if index == 0 and isinstance(error, NotCounted):
-                    raise
-                failure = MayHaveCounted(f"failed after counting {len(counts)} names: {error}")
-                failure.key = key
-                failure.tries = error.tries
-                raise failure from error
-        return counts
-
-    def _track_write(
-        self, send: Callable[[Request, float], Response], request: Request, ends_at: float
-    ) -> Response:
-        """Send a write and record its id for later reads to wait for."""
-        try:
-            response = send(request, ends_at)
-        except NotSafeYet as error:
-            self._own_writes.add(error.count.id)
-            raise
-        self._own_writes.add(response.json["id"])
-        return response
-
-    def _read_counter(self, name: str, **options: "Unpack[ReadOptions]") -> Response:
-        response = self._read(self._counter_request("GET", "count", name, {}), **options)
-        warn_if_incomplete(response)
-        return response
+            request.headers["Idempotency-Key"] = key
+        if key and key_ttl:
+            request.headers["Idempotency-TTL"] = str(math.ceil(key_ttl))
+        if acks > 1 or durable:
+            request.query |= {"acks": acks, "durable": durable, "timeout": self._wait(deadline)}
+        return self._transport.send(request, deadline)
 
     def _read(
         self,
         request: Request,
         *,
         at: Time | None = None,
-        last: int | None = None,
+        last: int | Literal["all"] | None = None,
         start: Time | None = None,
         end: Time | None = None,
         fresh: bool | Literal["active"] = False,
-        after: str = "",
+        after: str | None = None,
         deadline: float | None = None,
-    ) -> Response:
-        """Send a read that waits until the node has applied the writes that it must include."""
-        query = {**request.query, "at": format_time(at), "last": last}
-        query |= {"from": format_time(start), "to": format_time(end)}
-        awaited = self._own_writes.ids
-        if after:
-            awaited += (after,)
-        if fresh:  # a fresh read includes all earlier writes, so there is no need to list them
-            query["fresh"] = str(fresh).lower()
-        elif awaited:
-            query["after"] = ",".join(awaited)
-        if fresh or awaited:
-            query["timeout"] = self._server_wait_s(deadline)
-        try:
-            return self._router.call(replace(request, query=query), self._ends_at(deadline))
-        except Unreachable as error:
-            if "after" in query and HTTPStatus.GATEWAY_TIMEOUT in error.statuses:
-                # A node timed out waiting for these writes. If one was lost in a crash,
-                # continuing to wait for it would make every later read fail too.
-                self._own_writes.discard(awaited)
-            raise
+    ) -> Reply:
+        deadline = self.deadline if deadline is None else deadline
+        request.query |= {"at": at, "last": last, "from": start, "to": end}
+        if fresh or after:
+            request.query |= {"fresh": fresh, "after": after, "timeout": self._wait(deadline)}
+        return self._transport.send(request, deadline)
 
-    def _counter_request(
-        self, method: str, action: str, name: str, query: Mapping[str, Any]
-    ) -> Request:
-        """Return a request about one counter, which prefers that counter's node if need be."""
-        if not name:
-            raise ValueError("the counter name is empty")
-        is_bounded = query.get("min") is not None or query.get("max") is not None
-        # The suffix is left out because "@60m" and "@1h:24" are the same counter.
-        affinity = name.partition("@")[0] if is_bounded or self._sticky else ""
-        return Request(method, f"/{action}/{quote(name, safe='')}", query, affinity=affinity)
+    def _wait(self, deadline: float) -> float:
+        """Return how long a node may wait for its peers, and still respond within its turn."""
+        turn = min(self._timeout, deadline / len(self._transport.nodes))
+        return round(min(turn / 2, MAX_SERVER_WAIT_S), 3)
 
-    def _ends_at(self, seconds: float | None = None) -> float:
-        """Return the monotonic time by which a call that starts now must finish."""
-        if seconds is None:
-            seconds = self._deadline_s
-        return time.monotonic() + seconds
 
-    def _wait_options(self, acks: int, durable: bool, deadline: float | None) -> dict[str, Any]:
-        """Return the query parameters that make a node wait for replication or for its disk."""
-        query: dict[str, Any] = {}
-        if acks > 1:
-            query["acks"] = acks
-        if durable:
-            query["durable"] = "true"
-        if query:
-            query["timeout"] = self._server_wait_s(deadline)
-        return query
+def _about(name: str, method: str, path: str, **query: Any) -> Request:
+    if not name:
+        raise ValueError("the counter name is empty")
+    return Request(method, f"{path}/{quote(name, safe='')}", query, name)
 
-    def _server_wait_s(self, deadline: float | None) -> float:
-        """Return how many seconds a node may block and still respond before we time out."""
-        timeout = min(self._timeout, deadline or self._deadline_s)
-        return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
+
+def _report(path: str, prefix: str, window: str | None, **query: Any) -> Request:
+    return Request("GET", path, {"prefix": prefix, "window": window, **query}, prefix, is_bulk=True)
+
+
+def _count(reply: Reply) -> Count:
+    count = Count(reply.json.get("count", 0))  # a token that may only count gets no value
+    count.id, count.acks = reply.json.get("id", ""), reply.json.get("acks", 1)
+    count.replayed = REPLAYED in reply.http.headers
+    return count
+
+
+def _events(reply: Reply) -> Iterator[Any]:
+    with reply.http as stream:
+        for line in iter(stream.readline, b""):
+            if line.startswith(b"data: ") and line.endswith(b"\n"):
+                yield json.loads(line.removeprefix(b"data: "))
+
+
+def _windows(pairs: Iterable[tuple[str, int]]) -> list[tuple[datetime, int]]:
+    return [(parse_time(start), count) for start, count in pairs]
