@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from counter.api.params import Query
 from counter.api.router import Request
 from counter.cluster.lifecycle import Lifecycle, Replication
-from counter.cluster.membership import PeerTable
+from counter.cluster.membership import PeerView
 from counter.crdt.table import Vector, WriteId
 from counter.disk.datafile import DataFile
 from counter.errors import Invalid, Reason, Rejected
@@ -92,7 +92,7 @@ class ReadBarrier:
 
     own_vector: Callable[[], Vector]
     silent_seeds: Callable[[], Mapping[str, str]]
-    peers: PeerTable
+    peers: PeerView
     replicator: Replication
     lifecycle: Lifecycle
     progress: Progress

@@ -1,14 +1,11 @@
 """A node's life: joining the cluster and leaving it. readiness.py has the rules."""
 
 import logging
-from collections.abc import Iterable
-from threading import Event
 from typing import Protocol
 
 from counter.cluster import readiness
-from counter.cluster.membership import Peer, PeerTable
+from counter.cluster.membership import Peer, PeerView
 from counter.cluster.readiness import JoinState, Obstacle
-from counter.cluster.rpc import Message
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
 from counter.crdt.table import WriteId
@@ -23,25 +20,19 @@ LEAVE_TIMEOUT_S = 1.0
 
 
 class Discovery(Protocol):
-    """What a node needs from Gossip, in peers.py. The package never imports that file."""
+    """What the package needs from Gossip. It never imports peers.py."""
 
     def start(self, port: int) -> None: ...
     def contact_seeds(self) -> None: ...
     def silent_seeds(self) -> dict[str, str]: ...
-    def sweep(self) -> None: ...
-    def send_heartbeats(self, peers: Iterable[Peer]) -> None: ...
-    def handle_heartbeat(self, request: Message) -> Message: ...
+    def announce_joined(self) -> None: ...
     def leave(self, timeout_s: float) -> None: ...
 
 
 class Replication(Protocol):
-    """What a node needs from Replicator, in replication.py."""
+    """What the package needs from Replicator. It never imports replication.py."""
 
-    has_writes: Event
-
-    def push_soon(self) -> None: ...
     def sync_now(self) -> None: ...
-    def handle_sync(self, request: Message) -> Message: ...
     def is_downloading(self) -> bool: ...
     def wait_for_acks(self, write_id: WriteId, wanted: int, timeout_s: float) -> int: ...
     def pull_from(self, peers: list[Peer], timeout_s: float) -> list[Peer]: ...
@@ -55,7 +46,7 @@ class Lifecycle:
         config: Config,
         runtime: Runtime,
         store: Store,
-        peers: PeerTable,
+        peers: PeerView,
         gossip: Discovery,
         replicator: Replication,
         upkeep: Upkeep,
@@ -100,7 +91,7 @@ class Lifecycle:
             # The seeds are read first, because one that responds becomes a peer.
             has_silent_seeds=bool(self._gossip.silent_seeds()),
             is_downloading=self._replicator.is_downloading(),
-            peers=self._peers.snapshot(),
+            peers=self._peers.known(),
             has_full_copy=self._peers.has_full_copy,
             uptime_s=self.uptime_s,
         )
@@ -113,8 +104,7 @@ class Lifecycle:
                 log.warning("going on without seed %s: %s", seed, error)
         self._upkeep.expire()  # a data file may be full of old windows
         log.info("ready: peers=%d", len(self._peers.active()))
-        self._peers.has_joined = True
-        self._gossip.send_heartbeats(self._peers.active())
+        self._gossip.announce_joined()
         self._progress.notify()
 
     # What a request may require
@@ -132,7 +122,7 @@ class Lifecycle:
 
     def require_clock(self) -> None:
         """Raise Rejected if a request that depends on the time has to go elsewhere."""
-        if readiness.is_clock_outvoted(self._peers.active()):
+        if self._peers.is_clock_outvoted:
             raise Rejected(Reason.TIME_UNKNOWN, "this node's clock differs from most others")
 
     def require_ready(self) -> None:
@@ -155,7 +145,7 @@ class Lifecycle:
         self._store.ownership.close()
         successors = [peer for peer in self._peers.reachable() if peer.has_joined]
         if successors:
-            self._store.ownership.hand_off_all(successors[0].member.id)
+            self._store.ownership.hand_off_all(successors[0].id)
         self._wait_for_peers_to_catch_up()
         self._warn_of_unconfirmed_writes()
         self._gossip.leave(LEAVE_TIMEOUT_S)
@@ -165,7 +155,7 @@ class Lifecycle:
         self._gossip.contact_seeds()
         self._replicator.sync_now()
         self._progress.wait_until(
-            lambda: readiness.is_safe_to_stop(self._peers.snapshot(), vector),
+            lambda: readiness.is_safe_to_stop(self._peers.known(), vector),
             self._config.drain_timeout,
         )
 

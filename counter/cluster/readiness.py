@@ -58,7 +58,7 @@ def _has_counts_to_fetch(state: JoinState) -> bool:
     if state.is_downloading:  # a slow link may be too busy for heartbeats
         return True
     # A peer that is itself still joining may have counts too, from its data file.
-    return any(peer.has_joined or not peer.has_synced for peer in state.peers if peer.is_in_touch)
+    return any(peer.has_joined or not peer.has_synced for peer in state.peers if peer.is_reachable)
 
 
 def is_clock_outvoted(active_peers: list[Peer]) -> bool:
@@ -74,4 +74,4 @@ def is_safe_to_stop(peers: list[Peer], own_vector: Vector) -> bool:
         return True  # there is nobody to wait for
     lacking = [peer for peer in peers if not covers(peer.vector, own_vector)]
     has_a_copy = len(lacking) < len(peers)
-    return has_a_copy and not any(peer.is_in_touch for peer in lacking)
+    return has_a_copy and not any(peer.is_reachable for peer in lacking)

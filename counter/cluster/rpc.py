@@ -33,6 +33,7 @@ from counter.process.addresses import ADDRESS
 HEARTBEAT = "/internal/heartbeat"
 SYNC = "/internal/sync"
 
+MAX_PEERS = 250  # including those that are dead or have left; every heartbeat lists them all
 ROWS_PER_PAGE = 1000
 MAX_PAGE_BYTES = MAX_LINE_BYTES // 2
 BLOCK_BYTES = 64 * 1024

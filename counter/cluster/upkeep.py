@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from counter.cluster.guarded_time import GuardedClock
-from counter.cluster.membership import Peer, PeerTable
+from counter.cluster.membership import Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.model.retention import Policy
@@ -47,7 +47,7 @@ def expiry_time(now: float, peers: list[Peer], *, wait_for_absent: bool) -> floa
     """
     times = read_clocks(now, peers)
     for peer in peers:
-        if peer.is_in_touch or wait_for_absent:
+        if peer.is_reachable or wait_for_absent:
             if peer.synced_until is None:
                 return None
             times.append(peer.synced_until)
@@ -65,7 +65,7 @@ def is_stable(vector: Vector, before: list[Peer], after: list[Peer]) -> bool:
 
     If a member came or went during the pull, rows may have moved without our seeing them.
     """
-    is_same_membership = {p.member.id for p in before} == {p.member.id for p in after}
+    is_same_membership = {p.id for p in before} == {p.id for p in after}
     return is_same_membership and all(covers(peer.vector, vector) for peer in after)
 
 
@@ -75,7 +75,7 @@ class Upkeep:
 
     config: Config
     store: Store
-    peers: PeerTable
+    peers: PeerView
     pull_from: Callable[[list[Peer], float], list[Peer]]  # returns those that were late
     clock: GuardedClock
     overridden: set[str] = field(default_factory=set)  # what is freed in spite of the rule
@@ -89,8 +89,10 @@ class Upkeep:
 
     def expire(self) -> None:
         """Free the windows and the idempotency records that have expired for every member."""
-        peers = self.peers.snapshot()
-        peer_times = [p.synced_until for p in peers if p.is_in_touch and p.synced_until is not None]
+        peers = self.peers.known()
+        peer_times = [
+            p.synced_until for p in peers if p.is_reachable and p.synced_until is not None
+        ]
         now = self.clock.read(peer_times)
         self._expire_windows(now, peers)
         self._expire_keys(now, peers)
@@ -112,7 +114,7 @@ class Upkeep:
     def _expiry_time(
         self, what: str, now: float, peers: list[Peer], is_under_pressure: bool
     ) -> float | None:
-        is_anyone_absent = not all(peer.is_in_touch for peer in peers)
+        is_anyone_absent = not all(peer.is_reachable for peer in peers)
         self._log_override(what, is_overriding=is_under_pressure and is_anyone_absent)
         return expiry_time(now, peers, wait_for_absent=not is_under_pressure)
 
@@ -134,7 +136,7 @@ class Upkeep:
         if not all(peer.is_reachable and peer.has_joined for peer in members):
             return False  # a peer that is still joining is sent no rows
         late = self.pull_from(members, PULL_TIMEOUT_S)
-        return not late and is_stable(vector, before=members, after=self.peers.snapshot())
+        return not late and is_stable(vector, before=members, after=self.peers.known())
 
     def _log_override(self, what: str, *, is_overriding: bool) -> None:
         """Warn once, each time that memory pressure begins to override the rule."""

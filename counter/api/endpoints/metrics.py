@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from counter.api.access import Grant
 from counter.api.monitor import Monitor
 from counter.api.router import Request
-from counter.cluster.membership import PeerTable
+from counter.cluster.membership import PeerView
 from counter.config import Config
 from counter.disk.datafile import DataFile
 from counter.http.connections import ConnectionTable
@@ -27,7 +27,7 @@ class Metrics:
 
     config: Config
     store: Store
-    peers: PeerTable
+    peers: PeerView
     data_file: DataFile | None
     connections: ConnectionTable
     monitor: Monitor

@@ -1,6 +1,6 @@
 """The handlers that describe the node itself: its peers, its health and its time."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from counter import __version__
@@ -8,7 +8,7 @@ from counter.api.monitor import Monitor
 from counter.api.reads import CountReader
 from counter.api.router import Request
 from counter.cluster.lifecycle import Lifecycle
-from counter.cluster.membership import Peer, PeerState, PeerTable
+from counter.cluster.membership import Peer, PeerState, PeerView
 from counter.config import Config
 from counter.disk.datafile import DataFile
 from counter.errors import Rejected
@@ -24,7 +24,8 @@ class Status:
 
     config: Config
     store: Store
-    peers: PeerTable
+    peers: PeerView
+    forget: Callable[[Peer], None]
     lifecycle: Lifecycle
     data_file: DataFile | None
     monitor: Monitor
@@ -65,7 +66,7 @@ class Status:
         peer = self.peers.get(request.id)
         if peer is None or peer.state is not PeerState.DEAD:
             raise Problem(404, "no dead peer has this id; GET /peers lists them")
-        self.peers.forget(peer)
+        self.forget(peer)
         return json_response({"id": request.id, "state": "left"})
 
     def _describe_self(self) -> dict[str, object]:
@@ -88,7 +89,7 @@ class Status:
             "id": peer.member.id,
             "address": peer.member.address,
             "state": peer.state.value,
-            "reachable": peer.is_in_touch,
+            "reachable": peer.is_reachable,
             "silent_s": round(self.peers.silent_s(peer), 3),
             "unconfirmed": unconfirmed if peer.is_active else None,
             "version": peer.member.version,
