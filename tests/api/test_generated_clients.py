@@ -15,7 +15,7 @@ PYTHON_PROGRAM = """
 import sys
 
 from generated import Client
-from generated.api.default import count, counts, increment, increment_many
+from generated.api.default import bulk, count, counts, increment, increment_many
 from generated.models import Amounts
 
 with Client(sys.argv[1]) as client:
@@ -28,6 +28,8 @@ with Client(sys.argv[1]) as client:
     print(count.sync("bytes@1mo", client=client, last=2).total)
     print(counts.sync(client=client, prefix="pages/").counts["pages/über uns"])
     print(increment.sync("pages/über uns", client=client, max_=3).status)
+    rows = [["old@1d", "1999-01-01", 1], ["new@1d", None, 2**40]]
+    print(bulk.sync(client=client, body=rows).rejected[0].row)
 """
 
 TYPESCRIPT_PROGRAM = """
@@ -56,9 +58,11 @@ const rejected = await client.POST("/increment/{name}", {
 if (typeof listing.data === "string") throw new Error("only format=csv returns a string");
 console.log(count.data?.count, series.data?.total);
 console.log(listing.data?.counts[page.name], rejected.error?.status);
+const rows = [["old@1d", "1999-01-01", 1], ["new@1d", null, 2 ** 40]];
+console.log((await client.POST("/bulk", { body: rows })).data?.rejected[0].row);
 """
 
-EXPECTED_OUTPUT = ["3", str(2**40), "3", "409"]
+EXPECTED_OUTPUT = ["3", str(2**40), "3", "409", "0"]
 
 
 @pytest.fixture

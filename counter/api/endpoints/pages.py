@@ -9,7 +9,8 @@ from counter.http.exchange import Response, json_response
 
 def show_openapi(request: Request) -> Response:
     """GET /openapi.json: describe the API for client generators."""
-    return Response((resources.files("counter.api") / "openapi.json").read_bytes())
+    document = (resources.files("counter.api") / "openapi.json").read_bytes()
+    return Response(document.replace(b"VERSION", __version__.encode()))
 
 
 def index_route(routes: list[Route]) -> Route:
