@@ -10,7 +10,7 @@ def split_address(address: str) -> tuple[str, int]:
     """Split HOST:PORT or [IPV6]:PORT. Raises ValueError."""
     match = ADDRESS.fullmatch(address)
     if not match or not 0 < int(match[3]) < 65536:
-        raise ValueError(f"expected HOST:PORT, not {address!r}")
+        raise ValueError("expected HOST:PORT or [IPV6]:PORT, with a port from 1 to 65535")
     return match[1] or match[2], int(match[3])
 
 

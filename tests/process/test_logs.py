@@ -4,7 +4,7 @@ import json
 import logging
 import sys
 
-from counter.system.logs import JsonFormatter, TextFormatter
+from counter.process.logs import JsonFormatter, TextFormatter
 
 TIME = 1_700_000_000.25  # 2023-11-14, 22:13:20.250 UTC
 
