@@ -1,37 +1,113 @@
-"""The limits on counters, windows and tombstones."""
+"""The limits on counters, windows and idempotency keys."""
 
-from counter.config import Config
-from counter.crdt.errors import Reason
-from counter.store import CounterStore
-from tests.helpers import NOW, list_values, rejected, send_changes
-from tests.store.pairs import create_pair
+import itertools
+
+from counter.crdt.idempotency import NO_QUOTA, Key
+from counter.errors import Reason, Rejected
+from tests.helpers import (
+    HOUR,
+    NOW,
+    add,
+    count,
+    delete,
+    list_counts,
+    new_store,
+    new_write,
+    rejected,
+    send,
+)
+
+KEY_NUMBERS = itertools.count()
 
 
-def test_series_stops_counting_towards_the_limit_when_its_window_ends():
-    store = CounterStore(Config(max_counters=1))
-    store.increment("old@10s", 1, NOW)
+def new_key(quota=NO_QUOTA):
+    return Key(str(next(KEY_NUMBERS)), "request", HOUR, quota)
+
+
+def fill_with_keys(store, quota=NO_QUOTA):
+    """Return how many more keys a store accepts."""
+    for accepted in itertools.count():
+        try:
+            add(store, "a", key=new_key(quota))
+        except Rejected as rejection:
+            assert rejection.reason is Reason.KEYS_FULL
+            return accepted
+
+
+def test_a_counter_stops_counting_toward_the_limit_when_its_window_ends():
+    store = new_store(max_counters=1)
+    add(store, "old@10s")
     with rejected(Reason.COUNTERS_FULL):
-        store.increment("new@10s", 1, NOW + 9)
-    store.increment("new@10s", 1, NOW + 11)
-    assert store.value("old@10s", NOW) == 1
+        add(store, "new@10s", now=NOW + 9)
+    add(store, "new@10s", now=NOW + 10)
+    assert count(store, "old@10s") == 1
 
 
-def test_windows_have_their_own_limit():
-    store = CounterStore(Config(max_windows=1))
-    store.increment("w@1s", 1, NOW)
+def test_public_callers_may_fill_half_even_with_counters_that_have_ended():
+    store = new_store(max_counters=2)
+    add(store, "old@10s", is_public=True)
+    with rejected(Reason.COUNTERS_FULL):
+        add(store, "new@10s", now=NOW + 10, is_public=True)
+    add(store, "old@10s", now=NOW + 10, is_public=True)
+    add(store, "owner", now=NOW + 10)
+
+
+def test_windows_have_their_own_limit_and_a_rejected_batch_changes_nothing():
+    store = new_store(max_windows=2)
+    add(store, "w@1s")
     with rejected(Reason.WINDOWS_FULL):
-        store.increment_many({"a": 1, "w@1s": 1}, NOW + 1)
-    assert list_values(store) == {"w@1s": 1}
+        store.increment(new_write(store, {"a": 1, "w@1s": 1}, now=NOW + 1))
+    assert list_counts(store) == {"w@1s": 1}
 
 
-def test_deleting_trades_a_counter_for_a_tombstone():
-    store, peer = create_pair(max_counters=1, max_tombstones=1)
-    store.increment("a", 1, NOW)
-    for name in ("unknown", "a", "a", "unknown"):
-        store.resets.reset(name, 0, NOW)
-    send_changes(store, peer)
-    for node in (store, peer):
-        node.increment("b", 1, NOW)
-        with rejected(Reason.TOMBSTONES_FULL):
-            node.resets.reset("b", 0, NOW)
-        assert (node.sizes()["counters"], node.sizes()["tombstones"]) == (1, 1)
+def test_a_full_node_goes_on_counting_in_the_windows_that_exist():
+    store, peer = new_store(max_counters=1, max_windows=1), new_store()
+    peer.increment(new_write(peer, {"a": 1, "b@1d": 1}))
+    send(peer, store)
+    assert store.increment(new_write(store, {"a": 1, "b@1d": 1})).counts == [2, 2]
+
+
+def test_the_entries_that_do_not_fit_can_be_found_first():
+    store = new_store(max_counters=2)
+    add(store, "a")
+    rejections = store.find_rejections(new_write(store, {"b": 1, "c": 1, "a": 1, "unused": 0}))
+    assert {position: each.reason for position, each in rejections.items()} == {
+        1: Reason.COUNTERS_FULL
+    }
+    assert list_counts(store) == {"a": 1}
+
+
+def test_deleted_counters_make_room_at_once():
+    store = new_store(max_counters=1, max_windows=1)
+    for number in range(10):
+        add(store, f"n{number}")
+        delete(store, f"n{number}")
+    assert store.usage().counters == store.usage().windows == 0
+
+
+def test_full_table_rejects_keys_until_old_ones_expire():
+    store = new_store(max_idempotency_keys=3)
+    assert fill_with_keys(store) == 3
+    with rejected(Reason.KEYS_FULL):
+        add(store, "a", now=NOW + HOUR - 1, key=new_key())
+    assert add(store, "a", now=NOW + HOUR, key=new_key()).counts == [4]
+
+
+def test_a_batch_takes_room_by_its_size_in_bytes():
+    store = new_store()
+    amounts = {f"views/{number}@1d": 1 for number in range(1000)}
+    store.increment(new_write(store, amounts, key=new_key()))
+    assert 20 < store.usage().idempotency_keys < 60
+
+
+def test_each_tenant_leaves_half_of_the_free_room_to_the_others():
+    store = new_store(max_idempotency_keys=16)
+    assert [fill_with_keys(store, quota) for quota in ("one", "two", "one")] == [8, 4, 0]
+    assert fill_with_keys(store) == 4
+
+
+def test_a_tenant_at_its_quota_does_not_evict_other_records():
+    store = new_store(max_idempotency_keys=5)
+    add(store, "a", now=NOW - 2 * HOUR, key=new_key())
+    assert fill_with_keys(store, "tenant") == 2
+    assert store.usage().idempotency_keys == 3

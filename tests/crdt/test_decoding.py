@@ -1,0 +1,83 @@
+"""A row from a peer or from a file is accepted only if a node could have written it."""
+
+import json
+
+import pytest
+
+from counter.crdt.decoding import parse_row
+from counter.crdt.slots import Baseline, Cutoff, Owner, ResetShard, Shard, Undo
+from counter.crdt.table import Row
+from counter.model.retention import Scope
+
+REPLICA = "aaaaaaaa-0000-8000"
+SHARD = Shard("v@1d", 0, REPLICA, 1)
+CUTOFF = Cutoff(Scope("1d", "", ("limits:",)), REPLICA)
+
+
+def round_trip(row):
+    return parse_row(json.loads(json.dumps(row)))
+
+
+@pytest.mark.parametrize(
+    ("slot", "value"),
+    [
+        (SHARD, (None, 2**70, -2, 0)),
+        (ResetShard("v@1d", 16, REPLICA, 1), -5),
+        (Baseline(SHARD, 16, 1, REPLICA), 0),
+        (Undo(SHARD, 16, 1, REPLICA), 3),
+        ("digest", "request - 1.500 60 1,20818,1,-5 1,20819,2,7"),
+        ("digest", "request - 1.500 60 "),
+        (CUTOFF, 70),
+        (Owner(REPLICA), REPLICA),
+    ],
+)
+def test_every_kind_of_row_and_its_tombstone_survive_json(slot, value):
+    for row in Row(1, 1, REPLICA, slot, value), Row(1, 2, REPLICA, slot, None):
+        assert round_trip(row) == row
+
+
+@pytest.mark.parametrize(
+    ("slot", "value"),
+    [
+        *[(SHARD, bad) for bad in (7, "1", [], [1.5], [True], ["1"], [[1]], [1, None], [1] * 33)],
+        (SHARD, [10**100]),
+        (SHARD._replace(counter="v@24h"), [1]),
+        (SHARD._replace(counter="a\nb"), [1]),
+        (SHARD._replace(counter="plain"), [1, 1]),
+        (SHARD._replace(block=10**9), [1]),
+        (SHARD._replace(block=-1), [1]),
+        (SHARD._replace(replica='"'), [1]),
+        (ResetShard("plain", 1, REPLICA, 1), 1),
+        (ResetShard("plain", 0, REPLICA, 1), [1]),
+        (Baseline(SHARD, 16, 1, REPLICA), "1"),
+        (Baseline(SHARD, 16, 1, REPLICA), True),
+        *[("digest", bad) for bad in (1, "r", "r - nan 60 ", "r - 1 inf ", "r - 1 60 1,-2,3,4")],
+        ("\ud800", "r - 1 60 "),
+        (CUTOFF._replace(scope=Scope("soon", "", ())), 1),
+        (CUTOFF._replace(scope=Scope("1d", "", (1,))), 1),
+        (CUTOFF, 0),
+        (Owner(REPLICA), 1),
+        (Owner(REPLICA), [REPLICA]),
+        (["no such kind"], 1),
+    ],
+)
+def test_a_value_must_suit_its_slot(slot, value):
+    with pytest.raises(ValueError, match="bad row"):
+        round_trip(Row(1, 1, REPLICA, slot, value))
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        None,
+        [1, 1, REPLICA],
+        ["1", "1", REPLICA, SHARD, [1]],
+        [2**62, 2**62, REPLICA, SHARD, [1]],
+        [1, 2, REPLICA, SHARD, [1]],
+        [2, 2, REPLICA, SHARD, None],
+        [1, 1, ["id"], SHARD, [1]],
+    ],
+)
+def test_a_row_must_have_a_valid_version_and_replica(fields):
+    with pytest.raises(ValueError, match="bad row"):
+        round_trip(fields)

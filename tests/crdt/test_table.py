@@ -1,0 +1,91 @@
+"""The replicated map, apart from what its rows mean."""
+
+import uuid
+
+import pytest
+
+from counter.crdt.table import Table, WriteId, new_id
+
+A, B = "aaaaaaaa-0000-8000", "bbbbbbbb-0000-8000"
+
+
+def new_table():
+    return Table(on_change=lambda slot, old, new: None, on_drop=lambda slot: None)
+
+
+def send(sender, receiver):
+    return receiver.merge(sender.delta(receiver.vector))
+
+
+def values(table):
+    return {slot: row.value for slot, row in table.rows.items()}
+
+
+def test_a_delta_has_only_the_latest_rows_that_the_receiver_lacks():
+    a, b = new_table(), new_table()
+    a.write(A, "x", 1)
+    send(a, b)
+    a.write(A, "y", 2)
+    a.write(A, "y", 3)
+    assert [(row.slot, row.value) for row in a.delta(b.vector).rows] == [("y", 3)]
+
+
+def test_a_late_delta_changes_nothing():
+    a, b = new_table(), new_table()
+    a.write(A, "x", 1)
+    late = a.delta({})
+    a.remove(A, "x")
+    send(a, b)
+    b.purge_tombstone(b.tombstones["x"])
+    b.merge(late)
+    assert values(b) == {}
+
+
+def test_concurrent_values_have_one_winner_and_are_reported():
+    a, b = new_table(), new_table()
+    a.write(A, "x", 1)
+    b.write(B, "x", 2)
+    [conflict] = send(a, b)
+    send(b, a)
+    assert (conflict.loser.value, conflict.winner.value) == (1, 2)
+    assert values(a) == values(b) == {"x": 2}
+
+
+def test_a_removal_spares_a_value_that_it_has_not_seen():
+    a, b = new_table(), new_table()
+    a.write(A, "x", 1)
+    send(a, b)
+    a.write(A, "x", 2)
+    for _ in range(5):
+        b.issue_seq(B)  # so that the tombstone is the later write
+    b.remove(B, "x")
+    send(a, b)
+    send(b, a)
+    assert values(a) == values(b) == {"x": 2}
+
+
+def test_a_node_that_missed_a_purged_tombstone_still_drops_the_row():
+    a, b, c = new_table(), new_table(), new_table()
+    a.write(A, "removed", 1)
+    send(a, b)
+    send(a, c)
+    b.write(B, "own", 2)
+    a.remove(A, "removed")
+    a.purge_tombstone(a.tombstones["removed"])
+    send(a, b)
+    send(b, c)
+    assert values(b) == values(c) == {"own": 2}
+
+
+@pytest.mark.parametrize("seq", [1, 2**48, 2**62 - 1])
+def test_a_write_id_is_a_version_8_uuid(seq):
+    write_id = WriteId(new_id(), seq)
+    assert uuid.UUID(str(write_id)).version == 8
+    assert WriteId.parse(str(write_id).upper()) == write_id
+
+
+@pytest.mark.parametrize(
+    "text", ["", "7", "7b1e3c52-9f0d-4c1a-8a55-0e6f2d9b4a10", f"{A}-8000-000000000000"]
+)
+def test_other_text_is_no_write_id(text):
+    assert WriteId.parse(text) is None

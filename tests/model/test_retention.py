@@ -1,0 +1,45 @@
+"""The rules of --keep."""
+
+import pytest
+
+from counter.model.names import parse_width, width_of
+from counter.model.retention import Policy, Scope, longest_keeps
+
+
+def keep(counter, *rules):
+    return Policy.parse(rules).keep(counter, width_of(counter))
+
+
+def test_the_longest_matching_prefix_decides():
+    rules = "billing/trial/@1d=7", "@24h=30", "billing/@1d=800"
+    assert keep("views@1d", *rules) == 30
+    assert keep("billing/a@1d", *rules) == 800
+    assert keep("billing/trial/a@1d", *rules) == 7
+
+
+def test_a_rule_applies_to_one_width():
+    assert keep("views@1h", "@1d=30") == 168
+
+
+def test_a_later_rule_replaces_an_earlier_one():
+    assert keep("views@1d", "@1d=30", "@1d=5") == 5
+
+
+def test_rate_limits_keep_one_window_unless_a_rule_names_them():
+    assert keep("limits:a@1d") == keep("limits:a@1d", "@1d=800") == 1
+    assert keep("limits:a@1d", "limits:@1d=7") == 7
+
+
+@pytest.mark.parametrize("rule", ["", "1d=3", "@1d", "@1d=0", "@1d=4001", "@soon=3", "@1d:3=3"])
+def test_a_malformed_rule_is_rejected(rule):
+    with pytest.raises(ValueError, match="@"):
+        Policy.parse([rule])
+
+
+def test_each_counter_is_kept_for_as_long_as_any_policy_says():
+    policies = frozenset([Policy.parse(["@1d=30"]), Policy.parse(["billing/@1d=800"])])
+    assert longest_keeps(policies, parse_width("1d")) == {
+        Scope("1d", "", exceptions=("billing/", "limits:")): 400,
+        Scope("1d", "billing/", exceptions=()): 800,
+        Scope("1d", "limits:", exceptions=()): 1,
+    }

@@ -1,0 +1,132 @@
+"""Deleted counters, old windows and expired keys leave nothing behind."""
+
+import gc
+
+import pytest
+
+from counter.crdt.idempotency import Key
+from counter.errors import Reason
+from counter.model.names import DAY_S, Name, parse_width
+from counter.model.retention import Policy
+from tests.helpers import (
+    HOUR,
+    NOW,
+    add,
+    collect_alone,
+    count,
+    delete,
+    new_store,
+    rejected,
+    reset,
+    sync,
+)
+
+
+def expire(store, now, *policies, latest=None):
+    policies = frozenset(Policy.parse(rules) for rules in policies or [[]])
+    store.collector.expire_windows(policies, earliest=now, latest=latest or now)
+
+
+def find_text(root):
+    """Return every string that can be reached from an object, other than through its code."""
+    seen, waiting, strings = set(), [root], []
+    while waiting:
+        item = waiting.pop()
+        if id(item) in seen or callable(item):
+            continue
+        seen.add(id(item))
+        if isinstance(item, str):
+            strings.append(item)
+        waiting += [*gc.get_referents(item), *(item if isinstance(item, dict) else ())]
+    return " ".join(strings)
+
+
+def test_a_deleted_name_leaves_the_memory_of_every_node():
+    store, peer = new_store(), new_store()
+    for node in store, peer:
+        add(node, "customer@1d", key=Key("key", "request", HOUR))
+        reset(node, "customer@1d", 7, at=NOW - DAY_S)
+    sync(store, peer)
+    assert "customer" in find_text(store)
+    delete(store, "customer@1d")
+    for node in store, peer:
+        sync(store, peer)
+        collect_alone(node)
+    assert "customer" not in find_text(store) + find_text(peer)
+
+
+def test_a_deleted_name_leaves_the_cache_of_names():
+    store = new_store()
+    add(store, "only-in-this-test")
+    delete(store, "only-in-this-test")
+    collect_alone(store)
+    store.collector.forget_parsed_names()
+    names = [each.text for each in gc.get_objects() if type(each) is Name]
+    assert "only-in-this-test" not in names
+
+
+def test_garbage_that_some_member_lacks_is_kept():
+    store = new_store()
+    add(store, "a")
+    before_deletion = store.vector()
+    delete(store, "a")
+    store.collector.collect(stable=before_deletion)
+    assert all(row.value is not None for row in store.delta({}).rows)
+
+
+@pytest.mark.parametrize(("hours", "is_kept"), [(2.9, True), (3, False)])
+def test_a_window_is_removed_once_it_is_older_than_the_retention(hours, is_kept):
+    store = new_store()
+    add(store, "unusual@1h")
+    expire(store, NOW + hours * HOUR, ["@1h=2"])
+    assert count(store, "unusual@1h") == is_kept
+    assert ("unusual" in find_text(store)) == is_kept
+
+
+def test_a_window_stays_while_any_policy_keeps_it():
+    store = new_store()
+    add(store, "a@1h")
+    add(store, "b@1h")
+    expire(store, NOW + 5 * HOUR, ["@1h=2"], ["@1h=2", "a@1h=9"])
+    assert (count(store, "a@1h"), count(store, "b@1h")) == (1, 0)
+
+
+def test_raising_the_retention_keeps_what_exists_and_hides_what_is_gone():
+    old, new = new_store(keep=["@1d=2"]), new_store(keep=["@1d=100"])
+    for age in range(40):  # a block ends at the age of 2, and another at 34
+        add(old, "v@1d", now=NOW - age * DAY_S)
+    expire(old, NOW, ["@1d=2"])
+    sync(old, new)
+    assert len(old.snapshots.take("v@1d", NOW).kept) == 3
+    snapshot = new.snapshots.take("v@1d", NOW)
+    assert len(snapshot.kept) == snapshot.total(snapshot.kept) == 34
+    with rejected(Reason.WINDOW_EXPIRED):
+        add(new, "v@1d", at=NOW - 34 * DAY_S)
+
+
+def test_a_cutoff_from_a_wrong_clock_goes_away():
+    store = new_store()
+    for now in NOW + DAY_S, NOW:
+        add(store, "v@1s", now=now)
+        expire(store, now + 20)
+    assert len(store.snapshots.take("v@1s", NOW + 20).kept) == 11
+
+
+def test_a_slow_clock_does_not_take_back_a_cutoff():
+    fast, slow = new_store(), new_store()
+    add(fast, "v@1s", now=NOW + 50)
+    add(slow, "v@1s")
+    expire(fast, NOW + 100)
+    sync(fast, slow)
+    expire(slow, NOW + 20, latest=NOW + 100)
+    assert slow.snapshots.cutoffs_under("") == {parse_width("1s"): NOW + 51}
+
+
+def test_a_key_that_was_used_again_outlives_its_first_record():
+    store, key = new_store(), Key("key", "request", ttl_s=60)
+    add(store, "a", key=key)
+    add(store, "a", now=NOW + 100, key=key)
+    store.collector.expire_keys(before=NOW + 159)
+    assert store.usage().idempotency_keys == 1
+    store.collector.expire_keys(before=NOW + 160)
+    assert store.usage().idempotency_keys == 0
