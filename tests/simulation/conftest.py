@@ -13,6 +13,13 @@ def network(request):
 
 
 @pytest.fixture
+def disks(network):
+    """Give the nodes data files, which they save once a second. List this before `trio`."""
+    network.has_disks = True
+    network.min_pause_s = 1.0
+
+
+@pytest.fixture
 def trio(network):
     """Three nodes at h1:1, h2:1 and h3:1 that have each other as seeds and have joined."""
     addresses = ["h1:1", "h2:1", "h3:1"]
@@ -24,3 +31,8 @@ def trio(network):
 @pytest.fixture(autouse=True)
 def short_discovery_period():
     """Keep the real discovery period, which tests/conftest.py shortens to save time."""
+
+
+@pytest.fixture(autouse=True)
+def long_request_timeout():
+    """Keep the real timeout too, since a slow machine makes no difference here."""

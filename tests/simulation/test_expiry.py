@@ -1,48 +1,98 @@
-"""An idempotency record outlives every duplicate that it could reveal."""
+"""A node frees keys, windows and deleted counters only when no other member can need them."""
 
 from dataclasses import replace
 
-from counter.crdt.identifiers import Key
-from counter.rpc.messages import SyncStatus
-from tests.helpers import send_changes
+import pytest
+
+from tests.simulation.network import EPOCH_S
 
 TTL_S = 60
-KEY = Key("key", TTL_S)
+FREED_WITHIN_S = 90  # after something has expired, on a healthy cluster
 
 
-def test_a_record_is_kept_until_the_node_has_what_its_peer_had_when_it_acked(network):
-    network.config = replace(network.config, peer_timeout=10 * TTL_S)
-    node, peer = network.start("h1:1"), network.start("h2:1", ["h1:1"])
-    network.run(3)
+@pytest.fixture(autouse=True)
+def short_lifetimes(network):
+    network.config = replace(network.config, idempotency_window=TTL_S, keep=["@1m=1"])
+    network.encoded_fraction = 0.1
+
+
+def count_keys(network):
+    return [node.store.usage().idempotency_keys for node in network.alive()]
+
+
+def count_rows(network):
+    return [len(node.store.delta({}).rows) for node in network.alive()]
+
+
+def test_a_retry_across_a_partition_counts_once_although_its_key_has_expired(network, trio):
     network.partition(["h1:1"])
-    for each in (node, peer):
-        each.store.increment("a", 1, each.now(), KEY)
-    send_changes(node.store, peer.store)
-    node.sync.record_status(peer.id, SyncStatus(peer.store.vector()))
-    network.run(3 * TTL_S)
-
-    # The peer's duplicate arrives without its cancellation, so the node must detect it itself.
-    for page in peer.store.snapshot({peer.store.ownership.replica: 0}):
-        node.store.merge(page)
-    assert node.store.value("a", node.now()) == 1
+    for node in trio[:2]:
+        assert node.request("POST /increment/a", key="order-1").body["count"] == 1
+    network.run(5 * TTL_S)
+    network.heal()
+    network.wait_until(network.is_healthy)
+    assert [node.count() for node in trio] == [1, 1, 1]
+    network.wait_until(lambda: count_keys(network) == [0, 0, 0], FREED_WITHIN_S, step_s=1)
 
 
 def test_records_expire_although_the_peers_are_always_a_little_ahead(network, trio):
-    trio[0].store.increment("a", 1, trio[0].now(), KEY)
-    for _ in range(3 * TTL_S):
+    network.delay_s = 0.1
+    trio[0].request("POST /increment/a", key="order-1")
+    for _ in range(4 * (TTL_S + FREED_WITHIN_S)):
         for node in trio:
-            node.store.increment("unpushed", 1, node.now())
-        network.run(1)
-    assert [node.store.sizes()["idempotency_keys"] for node in trio] == [0, 0, 0]
+            node.increment()
+        network.run(0.25)
+    assert count_keys(network) == [0, 0, 0]
 
 
-def test_keys_stay_within_the_limit_at_a_node_that_doubts_its_clock(network):
-    network.config = replace(network.config, max_idempotency_keys=10)
-    writer, doubter = network.start("h1:1"), network.start("h2:1", ["h1:1"])
+def test_a_dead_peer_does_not_make_the_others_run_out_of_keys(network):
+    network.config = replace(network.config, max_idempotency_keys=20)
+    node = network.start("h1:1")
+    network.start("h2:1", ["h1:1"])
     network.run(3)
-    network.clock_errors["h2:1"] = -86_400
-    for number in range(20):
-        writer.store.increment("a", 1, writer.now(), Key(f"key-{number}", TTL_S))
+    network.kill("h2:1")
+    for number in range(40):
+        assert node.request("POST /increment", key=f"order-{number}").status == 200
         network.run(10)
-    assert not doubter.knows_time
-    assert 6 <= doubter.store.sizes()["idempotency_keys"] <= 10
+
+
+def test_windows_are_kept_while_any_member_keeps_them(network):
+    short = network.start("h1:1")
+    network.start("h2:1", ["h1:1"], keep=["@1m=5"])
+    short.increment("visits@1m")
+    network.run(6 * 60)
+    assert [node.count("visits@1m", EPOCH_S) for node in network.alive()] == [1, 1]
+    network.run(FREED_WITHIN_S)
+    assert [node.count("visits@1m", EPOCH_S) for node in network.alive()] == [0, 0]
+
+
+def test_a_deleted_counter_leaves_no_rows_within_a_minute(network, trio):
+    for node in trio:
+        node.increment()
+    network.wait_until(network.counts_agree)
+    trio[0].request("DELETE /count/a")
+    network.wait_until(lambda: count_rows(network) == [0, 0, 0], timeout_s=60, step_s=1)
+
+
+def test_a_deletion_during_a_partition_erases_only_what_its_node_had_seen(network, trio):
+    trio[0].increment(amount=5)
+    network.wait_until(network.counts_agree)
+    network.partition(["h1:1"])
+    trio[1].request("DELETE /count/a")
+    trio[0].increment(amount=2)
+    network.run(120)
+    network.heal()
+    network.wait_until(network.is_healthy)
+    assert [node.count() for node in trio] == [2, 2, 2]
+
+
+def test_an_old_data_file_does_not_bring_back_a_deleted_counter(network, disks, trio):
+    trio[0].increment()
+    network.run(3)
+    old_file = trio[0].copy_file()
+    trio[1].request("DELETE /count/a")
+    network.wait_until(lambda: count_rows(network) == [0, 0, 0], timeout_s=60, step_s=1)
+    network.kill("h1:1")
+    network.start("h1:1", ["h2:1"], file=old_file)
+    network.wait_until(network.is_healthy)
+    assert [node.count() for node in network.alive()] == [0, 0, 0]

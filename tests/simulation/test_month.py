@@ -5,13 +5,12 @@ Random schedules last for minutes. They miss whatever takes a day, such as the r
 
 import itertools
 from dataclasses import dataclass
-from functools import partial
+from pathlib import Path
 
 import pytest
 
-from counter.config import Config
-from counter.crdt.identifiers import Key
-from tests.simulation.network import NO_FILE, DataFile, Network, Node, simulated_network
+from tests.simulation.network import Network, SlowConfig, simulated_network
+from tests.simulation.node import Node
 
 MINUTE_S = 60
 HOUR_S = 3600
@@ -23,17 +22,12 @@ WRITE_INTERVAL_S = 10 * MINUTE_S  # at each node
 KEYS_PER_HOUR = SIZE * HOUR_S // WRITE_INTERVAL_S
 
 # The intervals are stretched, so that a day takes a few hundred rounds of heartbeats.
-CONFIG = Config(
+CONFIG = SlowConfig(
     heartbeat_interval=4 * MINUTE_S,
     peer_timeout=20 * MINUTE_S,
     join_timeout=40 * MINUTE_S,
     max_idempotency_keys=8 * KEYS_PER_HOUR,
 )
-CONSTANTS = {
-    "counter.membership.resolver.RESOLVE_INTERVAL_S": 40 * MINUTE_S,
-    "counter.config.MAX_SEED_INTERVAL_S": 4 * MINUTE_S,
-    "counter.lifecycle.startup.POLL_S": 5.0,
-}
 
 
 @dataclass(frozen=True)
@@ -55,19 +49,18 @@ class Service:
         for _ in range(SIZE):
             self.start_node()
 
-    def start_node(self, file: DataFile = NO_FILE) -> None:
-        """Start a node at a new address. It gets a write as soon as it accepts one."""
+    def start_node(self, file: Path | None = None) -> None:
+        """Start a node at a new address. It gets a write as soon as it is ready."""
         node = self.network.start(next(self._addresses), [BALANCER], file=file)
         self._update_balancer()
-        self.network.wait_until(node.accepts_writes, HOUR_S, step_s=1.0)
+        self.network.wait_until(node.has_joined, HOUR_S, step_s=1.0)
         node.increment("orders")
         self.requests += 1
-        self.network.wait_until(lambda: node.has_joined() and node.knows_time, HOUR_S, step_s=1.0)
 
-    def stop_node(self, node: Node) -> DataFile:
+    def stop_node(self, node: Node) -> Path:
         self.network.shut_down(node.address)
         self._update_balancer()
-        return node.save()
+        return node.copy_file()
 
     def lose_machine(self) -> None:
         self.network.kill(self.network.alive()[0].address)
@@ -87,10 +80,9 @@ class Service:
         nodes = self.network.alive()
         for first, second in zip(nodes, nodes[1:] + nodes, strict=False):
             self.requests += 1
-            key = Key(f"order-{self.requests}", HOUR_S)
             for node in (first, second):
-                node.store.increment("orders", 1, node.now(), key)
-                node.push_soon()
+                reply = node.request("POST /increment/orders", key=f"order-{self.requests}")
+                assert reply.status == 200
                 self.network.run(1.0)
 
     def run_until(self, end: float) -> None:
@@ -100,32 +92,23 @@ class Service:
 
     def can_read_fresh(self) -> bool:
         """Return whether a fresh read succeeds at every node."""
-        results = []
-
-        def read(node: Node) -> None:
-            results.append(node.fresh_reads.catch_up(timeout_s=5, ignore_dead=False))
-
         nodes = self.network.alive()
-        for node in nodes:
-            self.network.spawn(node, partial(read, node))
-        self.network.wait_until(lambda: len(results) == len(nodes))
-        return all(result.nodes == len(nodes) and not result.dead for result in results)
+        replies = [node.request("GET /count?fresh=true") for node in nodes]
+        return all(reply.body.get("nodes") == len(nodes) for reply in replies)
 
     def measure(self) -> Sizes:
         nodes = self.network.alive()
         return Sizes(
             members=max(1 + len(node.peers.members()) for node in nodes),
-            replicas=max(node.store.sizes()["replicas"] for node in nodes),
-            keys=max(node.store.sizes()["idempotency_keys"] for node in nodes),
+            replicas=max(node.store.usage().replicas for node in nodes),
+            keys=max(node.store.usage().idempotency_keys for node in nodes),
         )
 
 
 @pytest.fixture
-def service(monkeypatch):
-    for name, value in CONSTANTS.items():
-        monkeypatch.setattr(name, value)
-    with simulated_network(seed=1, config=CONFIG) as network:
-        network.encoded_fraction = 0.01
+def service():
+    options = {"has_disks": True, "encoded_fraction": 0.01, "min_pause_s": 4 * MINUTE_S}
+    with simulated_network(seed=1, config=CONFIG, **options) as network:
         yield Service(network)
 
 
@@ -147,12 +130,13 @@ def test_nothing_keeps_growing_and_fresh_reads_recover(service):
         service.run_until((day + 1) * DAY_S)
 
         sizes = service.measure()
-        assert service.can_read_fresh() == (day != crash_day)
+        is_member_dead = crash_day <= day < crash_day + 7
+        assert service.can_read_fresh() == (not is_member_dead)
         assert sizes.members <= 3 * SIZE + 2  # with those that have left in the last day
         assert sizes.replicas == SIZE + (day >= crash_day)
-        if day == crash_day:  # expired keys are kept while a member is dead
+        if is_member_dead:  # expired keys are kept while a member is dead
             assert sizes.keys <= CONFIG.max_idempotency_keys
         else:
             assert sizes.keys <= 3 * KEYS_PER_HOUR
         for node in service.network.alive():
-            assert node.store.value("orders", node.now()) == service.requests
+            assert node.count("orders") == service.requests

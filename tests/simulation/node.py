@@ -1,0 +1,268 @@
+"""A real node in a simulated process. Only this module knows how the server is put together.
+
+The node is built by counter_server.build_node(), runs the threads that start_threads() starts,
+and serves the real routes. Its clocks, its threads, DNS and HTTP are replaced.
+"""
+
+import contextlib
+import json
+import sqlite3
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+from unittest import mock
+
+from greenlet import getcurrent
+from urllib3.exceptions import MaxRetryError, ProtocolError
+
+import counter_server
+import replication
+from counter.api.access import Tokens
+from counter.cluster import rpc
+from counter.config import Config
+from counter.crdt.table import WriteId
+from counter.disk import datafile
+from counter.errors import PeerError
+from counter.http.exchange import HttpRequest
+from counter.process.threads import Runtime, Threads
+from tests.helpers import count, new_write
+from tests.simulation.scheduler import Condition, Event, Lock, Process, Queue
+
+if TYPE_CHECKING:
+    from tests.simulation.network import Network
+
+REQUEST_TIMEOUT_S = 3600.0  # only a request that hangs takes this long
+
+
+class Crashed(AssertionError):
+    """A node has ended its own process."""
+
+
+@dataclass(frozen=True)
+class Reply:
+    """The response to a client's request."""
+
+    status: int
+    headers: dict[str, str]
+    body: dict[str, Any]
+
+    @property
+    def problem(self) -> str:
+        """The last part of an error's type, such as "not-ready"."""
+        return self.body["type"].rpartition("/")[2]
+
+
+class Node(Process):
+    """One node from start to exit.
+
+    Attributes:
+        app: Its parts. The most used ones are also attributes of their own.
+        handlers: Its internal endpoints, by path.
+    """
+
+    def __init__(self, network: "Network", address: str, config: Config) -> None:
+        super().__init__()
+        self.network = network
+        self.address = address
+        self.config = config
+        self.stopping = False
+
+        with replication.new_retry_session(config) as session:
+            self._retry = session.get_adapter("http://").max_retries
+        transport = rpc.Transport(
+            heartbeat=partial(self._call, rpc.HEARTBEAT),
+            sync=partial(self._call_with_retries, rpc.SYNC),
+            sync_once=partial(self._call, rpc.SYNC),
+        )
+        clock = SimpleNamespace(time=self.now, monotonic=lambda: network.now)
+        runtime = Runtime(clock=clock, random=network.rng, threads=VirtualThreads(self))
+        with self._as_current_process():
+            self.app = counter_server.build_node(config, transport, runtime)
+            self.store, self.peers, self.id = self.app.store, self.app.peers, self.app.peers.own.id
+            self.handlers = counter_server.internal_routes(self.app)
+            with mock.patch("counter_server.CounterServer") as server_class:
+                server = counter_server.build_server(self.app, mock.Mock(), Tokens(None))
+            *_, self._application = server_class.call_args.args
+            self.app.lifecycle.start(config.port)
+            counter_server.start_threads(self.app, server)
+        self._open_file = self.app.data_file
+
+    @contextlib.contextmanager
+    def _as_current_process(self) -> Iterator[None]:
+        task = getcurrent()
+        caller = getattr(task, "process", None)
+        task.process = self
+        try:
+            yield
+        finally:
+            task.process = caller
+
+    def now(self) -> float:
+        """Return Unix time according to this node's own clock, which may be wrong."""
+        return self.network.true_time() + self.network.clock_errors.get(self.address, 0.0)
+
+    def has_joined(self) -> bool:
+        return self.peers.has_joined
+
+    def writable_replicas(self) -> set[str]:
+        """Return the replica that the node writes to, and the spare ones that it may continue."""
+        ownership = self.store.ownership
+        return {replica for replica in (ownership._replica, *ownership._spares) if replica}
+
+    # Direct access to the counters, which takes no virtual time.
+
+    def increment(self, name: str = "a", amount: int = 1) -> WriteId:
+        return self.increment_many({name: amount})
+
+    def increment_many(self, amounts: dict[str, int]) -> WriteId:
+        result = self.store.increment(new_write(self.store, amounts, now=self.now()))
+        self.app.replicator.push_soon()
+        return result.id
+
+    def count(self, name: str = "a", at: float | None = None) -> int:
+        """Return what is in memory for a window, even if the API would refuse to read it."""
+        return count(self.store, name, now=self.now() if at is None else at)
+
+    # Requests from clients.
+
+    def handle(
+        self, request_line: str, body: object = None, key: str = "", sent_at: float = 0
+    ) -> Reply:
+        """Serve a request such as "GET /count". This may wait, so only a task can call it."""
+        method, target = request_line.split()
+        headers = {"host": "localhost"}
+        if key:
+            headers |= {"idempotency-key": key, "idempotency-time": f"{sent_at:.3f}"}
+        content = b"" if body is None else json.dumps(body).encode()
+        response = self._application.handle(
+            HttpRequest(method, target, "HTTP/1.1", headers, content)
+        )
+        content = response.body if isinstance(response.body, bytes) else b"".join(response.body)
+        assert response.status != 500
+        return Reply(response.status, response.headers, json.loads(content or "{}"))
+
+    def request(self, request_line: str, body: object = None, key: str = "") -> Reply:
+        """Like handle(), but for a test: advance the clock until the response is ready."""
+        replies = []
+        self.network.spawn(self, lambda: replies.append(self.handle(request_line, body, key)))
+        self.network.run_until(self.network.now + REQUEST_TIMEOUT_S, lambda: replies)
+        return replies[0]
+
+    # Calls from and to peers.
+
+    def handle_peer(self, path: str, message: rpc.Message) -> rpc.Message:
+        with self._as_current_process():
+            return self.handlers[path](message)
+
+    def _call(self, path: str, address: str, message: rpc.Message, timeout_s: float) -> rpc.Message:
+        return self.network.round_trip(self, address, path, message, timeout_s)
+
+    def _call_with_retries(self, *arguments: Any) -> rpc.Message:
+        """Make the attempts that urllib3 would make, with the node's own `Retry`."""
+        retry = self._retry
+        while True:
+            try:
+                return self._call(*arguments)
+            except PeerError as error:
+                try:
+                    retry = retry.increment("POST", error=ProtocolError())
+                except MaxRetryError:
+                    raise error from None
+            self.network.sleep(retry.get_backoff_time())
+
+    # Stopping.
+
+    def stop(self) -> None:
+        """Start a graceful shutdown, which takes some virtual time."""
+        self.stopping = True
+        self.network.spawn(self, self._shut_down)
+
+    def _shut_down(self) -> None:
+        self.app.lifecycle.drain()
+        self.close_file()
+        self.alive = False
+
+    def close_file(self) -> None:
+        if file := self._open_file:
+            self._open_file = None
+            with self._as_current_process():
+                file.close()
+
+    def copy_file(self) -> Path:
+        """Return a copy of the node's data file, as a crash at this moment would leave it."""
+        path = self.network.new_path()
+        with (
+            contextlib.closing(sqlite3.connect(self.config.data)) as original,
+            contextlib.closing(sqlite3.connect(path)) as copy,
+        ):
+            original.backup(copy)
+        return path
+
+    def back_up(self) -> Path:
+        """Return a backup of the node's data file, as an operator would make it."""
+        path = self.network.new_path()
+        datafile.back_up(self.config.data, str(path))
+        return path
+
+
+class VirtualThreads(Threads):
+    """Runs a node's threads as tasks of its simulated process."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__()
+        self._node = node
+
+    def spawn(self, name: str, task: Callable[[], object], wake: object = None) -> None:
+        self._node.network.spawn(self._node, task)
+
+    def repeat(self, name: str, task: Callable[[], object], *, pause_s: float, when=None) -> None:
+        if when is None:
+            pause_s = max(pause_s, self._node.network.min_pause_s)
+        super().repeat(name, task, pause_s=pause_s, when=when)
+
+
+@contextlib.contextmanager
+def isolated_from_the_system(network: "Network") -> Iterator[None]:
+    """Replace what the server takes from the operating system, other than through its Runtime."""
+
+    def current_node() -> Node:
+        return getcurrent().process
+
+    def reraise(*_message: object) -> None:
+        raise
+
+    def crash(_status: int) -> None:
+        raise Crashed
+
+    virtual_threading = SimpleNamespace(
+        Lock=partial(Lock, network),
+        RLock=threading.RLock,
+        Condition=partial(Condition, network),
+        Event=partial(Event, network),
+    )
+    virtual_time = SimpleNamespace(
+        time=lambda: current_node().now(), monotonic=lambda: network.now, sleep=network.sleep
+    )
+    replacements = {
+        "replication.threading": virtual_threading,
+        "counter.process.threads.threading": virtual_threading,
+        "counter.process.threads.queue": SimpleNamespace(SimpleQueue=partial(Queue, network)),
+        "counter.process.threads.time": virtual_time,
+        "counter.process.threads.POLL_S": max(0.1, network.min_pause_s / 20),
+        "counter.disk.datafile.time": virtual_time,
+        "counter.process.system.resolve": network.resolve,
+        "counter.process.system.local_host_towards": lambda _: current_node().address.split(":")[0],
+        "secrets.token_hex": lambda size: network.rng.randbytes(size).hex(),
+        "urllib3.util.retry.random": network.rng,
+        # Workers log exceptions and carry on, but here an exception should fail the test.
+        "counter.process.threads.log.exception": reraise,
+        "counter.errors.os": SimpleNamespace(_exit=crash),
+    }
+    with contextlib.ExitStack() as patches:
+        for target, replacement in replacements.items():
+            patches.enter_context(mock.patch(target, replacement, create=True))
+        yield
