@@ -91,7 +91,7 @@ class ReadBarrier:
     """Lets reads wait for the writes of other nodes. Thread-safe."""
 
     own_vector: Callable[[], Vector]
-    silent_seeds: Callable[[], Mapping[str, str]]
+    silent_seeds: Callable[[], Mapping[str, Exception]]
     peers: PeerView
     replicator: Replication
     lifecycle: Lifecycle

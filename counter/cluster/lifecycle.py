@@ -6,6 +6,7 @@ from typing import Protocol
 from counter.cluster import readiness
 from counter.cluster.membership import Peer, PeerView
 from counter.cluster.readiness import JoinState, Obstacle
+from counter.cluster.seeds import Seeds
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
 from counter.crdt.table import WriteId
@@ -22,9 +23,10 @@ LEAVE_TIMEOUT_S = 1.0
 class Discovery(Protocol):
     """What the package needs from Gossip. It never imports peers.py."""
 
+    seeds: Seeds
+
     def start(self, port: int) -> None: ...
     def contact_seeds(self) -> None: ...
-    def silent_seeds(self) -> dict[str, str]: ...
     def announce_joined(self) -> None: ...
     def leave(self, timeout_s: float) -> None: ...
 
@@ -32,8 +34,9 @@ class Discovery(Protocol):
 class Replication(Protocol):
     """What the package needs from Replicator. It never imports replication.py."""
 
+    is_downloading: bool
+
     def sync_now(self) -> None: ...
-    def is_downloading(self) -> bool: ...
     def wait_for_acks(self, write_id: WriteId, wanted: int, timeout_s: float) -> int: ...
     def pull_from(self, peers: list[Peer], timeout_s: float) -> list[Peer]: ...
 
@@ -58,6 +61,7 @@ class Lifecycle:
         self._store = store
         self._peers = peers
         self._gossip = gossip
+        self._seeds = gossip.seeds
         self._replicator = replicator
         self._upkeep = upkeep
         self._started_at = self._clock.monotonic()
@@ -81,7 +85,7 @@ class Lifecycle:
             return self.is_stopping or self.find_obstacle() is None
 
         while not self._progress.wait_until(is_over, self._config.join_timeout + HOLD_S):
-            log.info("still catching up from a peer")
+            log.warning("not ready: reason=%s", self._describe_obstacle())
         if not self.is_stopping:
             self.become_ready()
 
@@ -89,19 +93,26 @@ class Lifecycle:
         """Return why this node may still lack counts."""
         state = JoinState(
             # The seeds are read first, because one that responds becomes a peer.
-            has_silent_seeds=bool(self._gossip.silent_seeds()),
-            is_downloading=self._replicator.is_downloading(),
+            seed_errors=list(self._seeds.silent().values()),
+            is_downloading=self._replicator.is_downloading,
             peers=self._peers.known(),
             has_full_copy=self._peers.has_full_copy,
             uptime_s=self.uptime_s,
         )
         return readiness.find_obstacle(state, self._config)
 
+    def _describe_obstacle(self) -> str:
+        reasons = ["this node is still joining"]
+        if obstacle := self.find_obstacle():
+            reasons.append(obstacle.value)
+        reasons += [f"{address}: {error}" for address, error in self._seeds.silent().items()]
+        return "; ".join(reasons)
+
     def become_ready(self) -> None:
         """Record that this node has joined, and tell its peers."""
         if not self._peers.has_full_copy:
-            for seed, error in self._gossip.silent_seeds().items():
-                log.warning("going on without seed %s: %s", seed, error)
+            for seed, error in self._seeds.silent().items():
+                log.warning("continuing without a seed: addr=%s error=%s", seed, error)
         self._upkeep.expire()  # a data file may be full of old windows
         log.info("ready: peers=%d", len(self._peers.active()))
         self._gossip.announce_joined()
@@ -130,11 +141,7 @@ class Lifecycle:
         if self.is_stopping:
             raise Rejected(Reason.STOPPING, "this node is shutting down")
         if not self._peers.has_joined:
-            reasons = ["this node is still joining"]
-            if obstacle := self.find_obstacle():
-                reasons.append(obstacle.value)
-            reasons += [f"{seed}: {error}" for seed, error in self._gossip.silent_seeds().items()]
-            raise Rejected(Reason.NOT_READY, "; ".join(reasons))
+            raise Rejected(Reason.NOT_READY, self._describe_obstacle())
         self.require_clock()
 
     # Leaving

@@ -80,6 +80,7 @@ class PeerView:
         has_joined: Whether this node has caught up since it started; see readiness.py.
         has_full_copy: Whether this node has had everything that a joined peer had.
         is_clock_outvoted: Whether the clocks of most nodes disagree with ours.
+        failed_syncs: How many of this node's syncs have failed, in spite of any retries.
     """
 
     def __init__(self, own: Member, clock: Clock) -> None:
@@ -87,6 +88,7 @@ class PeerView:
         self.has_joined = False
         self.has_full_copy = False
         self.is_clock_outvoted = False
+        self.failed_syncs = 0
         self._clock = clock
         self._peers: dict[str, Peer] = {}  # by id; replaced as a whole, and never modified
 

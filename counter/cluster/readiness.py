@@ -11,6 +11,7 @@ from counter.cluster.guarded_time import MAX_SKEW_S
 from counter.cluster.membership import Peer
 from counter.config import Config
 from counter.crdt.table import Vector, covers
+from counter.errors import PeerRefused
 
 HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
 
@@ -19,6 +20,7 @@ class Obstacle(enum.Enum):
     """Why a node has not joined yet. GET /readyz shows the value."""
 
     CATCHING_UP = "it is fetching the counts from a peer"
+    REFUSED = "a seed refuses it"
     NODE_MISSING = "a seed or a former peer has not responded"
     JUST_STARTED = "it is waiting to see if it is another node's seed"
 
@@ -28,7 +30,7 @@ class JoinState:
     """What a starting node has seen so far."""
 
     peers: list[Peer]  # a snapshot of those that are active or dead
-    has_silent_seeds: bool
+    seed_errors: list[Exception]  # one for each seed that has never responded
     is_downloading: bool
     has_full_copy: bool  # whether it has had everything that a joined peer had
     uptime_s: float
@@ -40,6 +42,7 @@ def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
     What it has seen                                 It waits
     all the counts of a peer that has joined         no longer
     a peer with counts that it has yet to fetch      for as long as that takes
+    a seed with another secret or other settings     until that changes
     nothing from a seed, or from a former peer       until --join-timeout
     none of these, so the cluster may be new         for one round of other nodes' seeds
     """
@@ -47,7 +50,9 @@ def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
         return None
     if _has_counts_to_fetch(state):
         return Obstacle.CATCHING_UP
-    if state.has_silent_seeds or not all(peer.has_synced for peer in state.peers):
+    if any(isinstance(error, PeerRefused) for error in state.seed_errors):
+        return Obstacle.REFUSED
+    if state.seed_errors or not all(peer.has_synced for peer in state.peers):
         has_timed_out = state.uptime_s >= config.join_timeout
         return None if has_timed_out else Obstacle.NODE_MISSING
     could_still_be_found = state.uptime_s < config.seed_interval + HEARTBEAT_TRAVEL_S

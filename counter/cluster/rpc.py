@@ -14,46 +14,54 @@ rows only when it has all of them, because a delta must be applied whole.
 
 import json
 import re
+import ssl
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Annotated, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import requests
 import urllib3
 from requests.adapters import HTTPAdapter
 
 from counter.cluster import schema
-from counter.cluster.signing import MAX_LINE_BYTES, REQUEST, RESPONSE, SIGNATURE, Exchange, Signer
+from counter.cluster.signing import MAX_LINE_BYTES, PROTOCOL, REQUEST, RESPONSE, ExchangeKey, Signer
 from counter.config import Config, keep_rule
 from counter.crdt import decoding
-from counter.crdt.table import Row, Vector
-from counter.errors import Invalid, PeerError, Rejected
-from counter.process.addresses import ADDRESS
+from counter.crdt.table import Row, Vector, covers
+from counter.errors import Invalid, PeerError, PeerRefused, Rejected
+from counter.model.retention import MAX_KEEP_RULES
+from counter.process.addresses import split_address
 
 HEARTBEAT = "/internal/heartbeat"
 SYNC = "/internal/sync"
 
 MAX_PEERS = 250  # including those that are dead or have left; every heartbeat lists them all
+MAX_TEXT = 300  # characters in an address or a version
 ROWS_PER_PAGE = 1000
 MAX_PAGE_BYTES = MAX_LINE_BYTES // 2
+MAX_PROBLEM_BYTES = 1024
+PROBLEM_DETAIL = re.compile(r'"detail": ?"([^"]*)"')
 BLOCK_BYTES = 64 * 1024
 MIN_MERGED_ROWS_PER_S = 1000  # a peer is silent while it merges, and gets time at this rate
 
-NodeId = Annotated[str, decoding.ID.fullmatch]
-Address = Annotated[str, re.compile(f"(?:{ADDRESS.pattern})?", re.ASCII).fullmatch]  # or ""
-KeepRule = Annotated[str, keep_rule]
+Id = Annotated[str, decoding.ID.fullmatch]  # of a node or a replica
+Text = Annotated[str, lambda text: len(text) <= MAX_TEXT]
+Address = Annotated[str, lambda text: not text or (len(text) <= MAX_TEXT and split_address(text))]
+KeepRules = Annotated[Sequence[Annotated[str, keep_rule]], lambda keep: len(keep) <= MAX_KEEP_RULES]
+
+_to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 class Member(NamedTuple):
     """An entry in a member list. Only the member itself raises its beat."""
 
-    id: NodeId
+    id: Id
     address: Address
-    version: str
+    version: Text
     beat: int = 0
     has_left: bool = False
     silent_s: float = 0.0  # the age of this entry when it was sent
-    keep: Sequence[KeepRule] = ()
+    keep: KeepRules = ()
 
     def is_newer_than(self, other: "Member") -> bool:
         """Compare two entries of one member. At the same beat, having left is the newer fact."""
@@ -78,16 +86,16 @@ class Message(NamedTuple):
     receiver: str
     time: float
     has_joined: bool
-    vector: Vector
-    members: list[Member]
+    vector: dict[Id, int]
+    members: Annotated[list[Member], lambda members: len(members) <= MAX_PEERS]
     rows: list[Row] | None
-    purged: Vector
+    purged: dict[Id, int]
 
     def encode(self) -> Iterator[bytes]:
         """Yield the lines of a request or a response."""
         rows = self.rows or []
         without_rows = self._replace(rows=[]) if rows else self
-        yield _to_json(FirstLine(message=without_rows, row_count=len(rows)))
+        yield _to_json(FirstLine(message=without_rows, row_count=len(rows))).encode()
         for start in range(0, len(rows), ROWS_PER_PAGE):
             yield from _encode_page(rows[start : start + ROWS_PER_PAGE])
 
@@ -103,9 +111,19 @@ class Message(NamedTuple):
             raise Invalid(f"malformed message: {error}") from None
         if len(rows) != first.row_count:
             raise Invalid(f"the message has {len(rows)} of its {first.row_count} rows")
+        if not covers(first.message.vector, first.message.purged):
+            raise Invalid("malformed message: it has purged writes that are not in its vector")
         if first.message.rows is None:
             return first.message
         return first.message._replace(rows=rows)
+
+
+def max_plausible_seq(now: float) -> float:
+    """Return a sequence number that no cluster has reached, even at a million writes a second.
+
+    Unlike a fixed limit, this one leaves room for the writes that follow a number just below it.
+    """
+    return 2**50 + now * 1e6
 
 
 class FirstLine(NamedTuple):
@@ -115,12 +133,8 @@ class FirstLine(NamedTuple):
     row_count: int
 
 
-def _to_json(document: object) -> bytes:
-    return json.dumps(document, separators=(",", ":")).encode()
-
-
 def _encode_page(rows: list[Row]) -> Iterator[bytes]:
-    line = _to_json(rows)
+    line = _to_json(rows).encode()
     if len(line) <= MAX_PAGE_BYTES or len(rows) == 1:
         yield line
     else:  # the idempotency records of batches are large
@@ -145,12 +159,12 @@ def _check_rows(pages: Iterable[Iterable[Row]], vector: Vector) -> Iterator[Row]
 class Body:
     """A signed message. It is encoded anew for each iteration, so that urllib3 can retry it."""
 
-    exchange: Exchange
+    key: ExchangeKey
     direction: bytes
     message: Message
 
     def __iter__(self) -> Iterator[bytes]:
-        return self.exchange.sign(self.direction, self.message.encode())
+        return self.key.sign(self.direction, self.message.encode())
 
     def content(self) -> bytes | Iterable[bytes]:
         """Return a small body in one piece, and a large one as a stream."""
@@ -159,67 +173,83 @@ class Body:
 
 
 Handler = Callable[[Message], Message]  # of an internal endpoint
-Call = Callable[[str, Message, float], Message]  # PeerClient.call(), or a simulation of it
+Transport = Callable[[requests.Session, str, str, Message, float], Message]  # PeerClient.post()
 
 
-class Transport(NamedTuple):
-    """The ways in which a node calls its peers."""
+class PeerAdapter(HTTPAdapter):
+    """A stock adapter, except that a certificate from --tls-ca may have any name.
 
-    heartbeat: Call
-    sync: Call  # with retries
-    sync_once: Call
-
-
-class PeerClient:
-    """Calls one of the internal endpoints, through a session that it sets up. Thread-safe.
-
-    Nodes call each other by IP address, which certificates seldom name. So a peer's certificate
-    may have any name if --tls-ca has issued it, and that CA must be your own. TLS gives privacy;
-    who is a peer is still up to the signatures.
+    Nodes call each other by IP address, which certificates seldom name. So that CA must be your
+    own. TLS gives privacy; who is a peer is still up to the signatures.
     """
 
-    def __init__(
-        self, config: Config, signer: Signer, path: str, session: requests.Session
-    ) -> None:
-        self._signer = signer
-        self._path = path
-        self._scheme = "https" if config.tls_cert else "http"
-        self._session = session
-        session.trust_env = False  # HTTP_PROXY is not meant for peers
-        if config.tls_ca:
-            session.verify = config.tls_ca  # urllib3 reads it for each new connection
-            adapter = session.get_adapter("https://")
-            assert isinstance(adapter, HTTPAdapter)
-            adapter.poolmanager.connection_pool_kw["assert_hostname"] = False
+    def __init__(self, config: Config, max_retries: urllib3.Retry | int) -> None:
+        self._has_own_ca = config.tls_ca is not None
+        super().__init__(pool_connections=MAX_PEERS, max_retries=max_retries)
 
-    def call(self, address: str, message: Message, timeout_s: float) -> Message:
-        """Post a message and return the response. The timeout is for each silence.
+    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
+        """Set up urllib3's connection pools."""
+        if self._has_own_ca:
+            options["assert_hostname"] = False
+        super().init_poolmanager(*arguments, **options)
+
+
+@dataclass(frozen=True)
+class PeerClient:
+    """Signs messages, posts them and checks the responses. Thread-safe."""
+
+    config: Config
+    signer: Signer
+
+    def post(
+        self, session: requests.Session, address: str, path: str, message: Message, timeout_s: float
+    ) -> Message:
+        """Post a message to HOST:PORT and return the response. The timeout is for each silence.
 
         Raises:
-            PeerError: The peer could not be reached, refused the message, or is no peer.
+            PeerRefused: A node is there, but it has another secret or other settings.
+            PeerError: No valid response arrived, even after the session's retries.
         """
-        exchange = self._signer.begin(self._path)
-        merge_time_s = len(message.rows or []) / MIN_MERGED_ROWS_PER_S
+        key = self.signer.begin(path)
+        # Session.post() would spend as long on cookies, settings and the URL as on sending.
+        request = requests.PreparedRequest()
+        request.method = "POST"
+        request.url = f"{'https' if self.config.tls_cert else 'http'}://{address}{path}"
+        request.prepare_headers({"Connection": session.headers["Connection"], **key.headers})
+        request.prepare_body(Body(key, REQUEST, message).content(), files=None)
+        request.prepare_hooks({"response": _require_success})
         try:
-            with self._session.post(
-                f"{self._scheme}://{address}{self._path}",
-                data=Body(exchange, REQUEST, message).content(),
-                headers={SIGNATURE: exchange.header},
-                timeout=timeout_s + merge_time_s,
-                hooks={"response": _require_success},
+            with session.send(
+                request,
+                timeout=timeout_s + len(message.rows or []) / MIN_MERGED_ROWS_PER_S,
+                verify=self.config.tls_ca or True,  # urllib3 reads it for each new connection
+                proxies={},  # HTTP_PROXY is not meant for peers
                 stream=True,
             ) as response:
                 blocks = response.raw.stream(BLOCK_BYTES, decode_content=False)  # no gzip bombs
-                return Message.decode(exchange.verify(RESPONSE, blocks))
+                return Message.decode(key.verify(RESPONSE, blocks))
         except (OSError, ValueError, urllib3.exceptions.HTTPError, Rejected) as error:
-            raise PeerError(str(error)) from error
+            raise _explain(error) from None
 
 
 def _require_success(response: requests.Response, **_options: object) -> None:
     """Raise PeerError for any other status, before requests can read or follow a redirect."""
-    if response.status_code == 200:
+    status = response.status_code
+    if status == 200:
         return
-    response.close()
-    if response.status_code == 403:
-        raise PeerError("status 403; compare --secret-file, --cluster and --time-zone")
-    raise PeerError(f"status {response.status_code}")
+    with response:
+        if response.headers.get("Content-Type") != "application/problem+json":
+            raise PeerError(f"status {status}")
+        if status == 401:  # from version 3
+            raise PeerRefused(f"it does not speak protocol {PROTOCOL}")
+        body = response.raw.read(MAX_PROBLEM_BYTES).decode(errors="replace")
+    detail = match[1] if (match := PROBLEM_DETAIL.search(body)) else f"status {status}"
+    raise PeerRefused(detail) if status == 403 else PeerError(detail)
+
+
+def _explain(error: BaseException) -> PeerError:
+    """Return an error's root cause, such as "Connection refused", without the layers around it."""
+    while not isinstance(error, Rejected) and (cause := error.__cause__ or error.__context__):
+        error = cause
+    is_tls_mismatch = isinstance(error, ssl.SSLError) and error.errno == ssl.SSL_ERROR_SSL
+    return PeerRefused(f"TLS failed: {error}") if is_tls_mismatch else PeerError(str(error))

@@ -4,13 +4,13 @@
         name: str                       parse(Point, ["a", "7"])    ValueError
         x: int                          parse(Point, ["a"])         ValueError
 
-Also understood are list[T], dict[K, V], T | None, and Annotated[str, IS_VALID].
+Also understood are list[T], dict[K, V], T | None, and Annotated[T, IS_VALID].
 """
 
 import functools
 import re
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, get_args, get_origin, get_type_hints
 
 from counter.crdt.table import MAX_SEQ
 
@@ -26,38 +26,29 @@ IS_VALID: dict[object, Callable[[Any], bool]] = {
 
 def parse(kind: Any, value: Any) -> Any:
     """Return what json.loads() gave as a value of this type, or raise ValueError."""
-    if kind in IS_VALID:
-        _require(IS_VALID[kind](value), kind, value)
-        return value
-    if fields := _field_types(kind):
-        _require(type(value) is list and len(value) == len(fields), kind, value)
-        return kind(*map(parse, fields, value))
-    return _parse_generic(kind, value)
-
-
-def _parse_generic(kind: Any, value: Any) -> Any:
-    origin, arguments = get_origin(kind), get_args(kind)
-    if type(None) in arguments:
+    origin, arguments = _take_apart(kind)
+    if origin is None:
+        if IS_VALID[kind](value):
+            return value
+    elif origin is Annotated:
+        inner_kind, is_valid = arguments
+        if is_valid(parsed := parse(inner_kind, value)):
+            return parsed
+    elif type(None) in arguments:
         return None if value is None else parse(arguments[0], value)
-    if origin is Annotated:
-        _, is_valid = arguments
-        _require(type(value) is str and is_valid(value), kind, value)
-        return value
-    if origin is dict:
+    elif origin is NamedTuple and type(value) is list and len(value) == len(arguments):
+        return kind(*map(parse, arguments, value))
+    elif origin in (list, Sequence) and type(value) is list:
+        return [parse(arguments[0], item) for item in value]
+    elif origin is dict and type(value) is dict:
         key_kind, item_kind = arguments
-        _require(type(value) is dict, kind, value)
         return {parse(key_kind, key): parse(item_kind, item) for key, item in value.items()}
-    _require(origin in (list, Sequence) and type(value) is list, kind, value)
-    return [parse(arguments[0], item) for item in value]
-
-
-def _require(is_valid: object, kind: Any, value: Any) -> None:
-    if not is_valid:
-        raise ValueError(f"expected {kind}, not {value!a:.60}")
+    raise ValueError(f"unexpected value {value!a:.60}")
 
 
 @functools.cache
-def _field_types(kind: Any) -> list[Any]:
-    """Return the types of a NamedTuple's fields, or nothing for any other type."""
-    is_named_tuple = hasattr(kind, "_fields")
-    return list(get_type_hints(kind, include_extras=True).values()) if is_named_tuple else []
+def _take_apart(kind: Any) -> tuple[Any, tuple[Any, ...]]:
+    """Return (list, (int,)) for list[int], (None, ()) for int, and a NamedTuple's field types."""
+    if hasattr(kind, "_fields"):
+        return NamedTuple, tuple(get_type_hints(kind, include_extras=True).values())
+    return get_origin(kind), get_args(kind)

@@ -1,47 +1,51 @@
-"""Signatures, which keep out strangers, other clusters, other versions and damaged messages.
+"""Signatures, which keep out strangers, nodes with other settings and damaged messages.
 
 Each request and its response have a key of their own, which both nodes derive from the secret:
 
-    key = HMAC(secret, [protocol, cluster, time zone, path, nonce])
+    key = HMAC(secret, path, settings, nonce)
 
+    Counter-Settings: protocol=4&--cluster=counter&--time-zone=UTC
     Counter-Signature: nonce.HMAC(key, "header")        checked before the body is read
     ["mac 1", line 1]       mac 1 = HMAC(key, "request" or "response", line 1)
     ["mac 2", line 2]       mac 2 = HMAC(key, mac 1, line 2)
 
 A body of any size is thus checked as it arrives, and no line is parsed before that. Lines cannot
 be reordered or taken from another message, and a response fits only the request that it answers.
-Requests can be replayed, which is harmless: merging a message twice changes nothing.
+
+Requests can be replayed. That never changes a count, but the response to a replayed sync has the
+current counts in it, and an old heartbeat can add a dead peer to the list. Use TLS against both.
 """
 
 import hmac
-import json
 import re
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import parse_qsl, urlencode
 
 from counter.config import Config
 from counter.errors import ConfigError, Invalid, Reason, Rejected
 
-PROTOCOL = 4
-SIGNATURE = "counter-signature"
+PROTOCOL = "4"
+SETTINGS, SIGNATURE = "counter-settings", "counter-signature"
 MIN_SECRET_BYTES = 16
 MAX_LINE_BYTES = 4 * 1024 * 1024
 SIGNED_LINE = re.compile(rb'\["([0-9a-f]{64})",(.*)\]')
 REQUEST, RESPONSE = b"request", b"response"  # the two directions of an exchange
 
 
-class Exchange(NamedTuple):
+class ExchangeKey(NamedTuple):
     """The key for one request and its response."""
 
-    nonce: str
     key: bytes
+    settings: str
+    nonce: str
 
     @property
-    def header(self) -> str:
-        """The value of the request's Counter-Signature header."""
-        return f"{self.nonce}.{self._mac(b'header').decode()}"
+    def headers(self) -> dict[str, str]:
+        """The headers for the request."""
+        return {SETTINGS: self.settings, SIGNATURE: f"{self.nonce}.{self._mac(b'header').decode()}"}
 
     def sign(self, direction: bytes, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Yield the pieces of a body that has these lines of JSON."""
@@ -82,6 +86,12 @@ class Signer:
 
     def __init__(self, config: Config) -> None:
         self._config = config
+        self._settings = {
+            "protocol": PROTOCOL,
+            "--cluster": config.cluster,
+            "--time-zone": config.time_zone,
+        }
+        self._encoded_settings = urlencode(self._settings)
         # Without a file, the secret is empty. But then anyone could pose as a peer to get around
         # the tokens, so a node with tokens takes a secret that nobody knows.
         self._secrets = [secrets.token_bytes() if config.token_file else b""]
@@ -100,20 +110,30 @@ class Signer:
             raise ConfigError(f"--secret-file needs lines of {MIN_SECRET_BYTES} bytes or more")
         self._secrets = lines
 
-    def begin(self, path: str) -> Exchange:
-        """Return the exchange for a request that this node sends."""
-        return self._derive(self._secrets[0], path, nonce=secrets.token_hex(16))
+    def begin(self, path: str) -> ExchangeKey:
+        """Return the key for a request that this node sends."""
+        return _derive(self._secrets[0], path, self._encoded_settings, nonce=secrets.token_hex(16))
 
-    def accept(self, path: str, header: str) -> Exchange:
-        """Return the exchange that a peer has begun, or raise Rejected if it is no peer."""
+    def accept(self, path: str, headers: Mapping[str, str]) -> ExchangeKey:
+        """Return the key for a peer's request, or raise Rejected with the option that differs."""
+        settings, signature = headers.get(SETTINGS, ""), headers.get(SIGNATURE, "")
         for secret in self._secrets:
-            exchange = self._derive(secret, path, nonce=header.partition(".")[0])
-            if hmac.compare_digest(exchange.header.encode(), header.encode()):
-                return exchange
-        raise Rejected(
-            Reason.NOT_A_PEER, "peers must match in --secret-file, --cluster and --time-zone"
-        )
+            key = _derive(secret, path, settings, nonce=signature.partition(".")[0])
+            if hmac.compare_digest(key.headers[SIGNATURE].encode(), signature.encode()):
+                if settings != self._encoded_settings:  # only now, so that strangers learn nothing
+                    self._compare_settings(dict(parse_qsl(settings)))
+                return key
+        if not settings:
+            raise Rejected(Reason.NOT_A_PEER, f"the caller does not speak protocol {PROTOCOL}")
+        raise Rejected(Reason.NOT_A_PEER, "the nodes differ in --secret-file")
 
-    def _derive(self, secret: bytes, path: str, nonce: str) -> Exchange:
-        context = json.dumps([PROTOCOL, self._config.cluster, self._config.time_zone, path, nonce])
-        return Exchange(nonce, hmac.digest(secret, context.encode(), "sha256"))
+    def _compare_settings(self, theirs: dict[str, str]) -> None:
+        for name, ours in self._settings.items():
+            if theirs.get(name, "") != ours:
+                values = f"the caller has {theirs.get(name)!a:.80} and the receiver {ours!a}"
+                raise Rejected(Reason.NOT_A_PEER, f"the nodes differ in {name}: {values}")
+
+
+def _derive(secret: bytes, path: str, settings: str, nonce: str) -> ExchangeKey:
+    context = f"{path}\n{settings}\n{nonce}".encode()
+    return ExchangeKey(hmac.digest(secret, context, "sha256"), settings, nonce)

@@ -65,7 +65,7 @@ def is_stable(vector: Vector, before: list[Peer], after: list[Peer]) -> bool:
 
     If a member came or went during the pull, rows may have moved without our seeing them.
     """
-    is_same_membership = {p.id for p in before} == {p.id for p in after}
+    is_same_membership = {peer.id for peer in before} == {peer.id for peer in after}
     return is_same_membership and all(covers(peer.vector, vector) for peer in after)
 
 
@@ -90,10 +90,8 @@ class Upkeep:
     def expire(self) -> None:
         """Free the windows and the idempotency records that have expired for every member."""
         peers = self.peers.known()
-        peer_times = [
-            p.synced_until for p in peers if p.is_reachable and p.synced_until is not None
-        ]
-        now = self.clock.read(peer_times)
+        reachable = [peer for peer in peers if peer.is_reachable]
+        now = self.clock.read(peer.synced_until for peer in reachable if peer.synced_until)
         self._expire_windows(now, peers)
         self._expire_keys(now, peers)
 
@@ -121,22 +119,18 @@ class Upkeep:
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""
         garbage_rows = self.store.usage().garbage_rows
-        if garbage_rows == 0:
-            return
-        vector = self.store.vector()
-        is_safe = self._sync_with_every_member(vector)
         is_under_pressure = garbage_rows > GARBAGE_PRESSURE * self.config.max_windows
+        vector, members = self.store.vector(), self.peers.known()
+        # A peer that is still joining is sent no rows.
+        present = [peer for peer in members if peer.is_reachable and peer.has_joined]
+        if garbage_rows == 0 or (present != members and not is_under_pressure):
+            return
+        # After this, they have our resets, and we have all that they counted before those.
+        late = self.pull_from(present, PULL_TIMEOUT_S)
+        is_safe = not late and is_stable(vector, before=present, after=self.peers.known())
         self._log_override("deleted counters", is_overriding=is_under_pressure and not is_safe)
         if is_safe or is_under_pressure:
             self.store.collector.collect(stable=vector)
-
-    def _sync_with_every_member(self, vector: Vector) -> bool:
-        """Return whether all have our resets, and we have all that they counted before those."""
-        members = self.peers.known()
-        if not all(peer.is_reachable and peer.has_joined for peer in members):
-            return False  # a peer that is still joining is sent no rows
-        late = self.pull_from(members, PULL_TIMEOUT_S)
-        return not late and is_stable(vector, before=members, after=self.peers.known())
 
     def _log_override(self, what: str, *, is_overriding: bool) -> None:
         """Warn once, each time that memory pressure begins to override the rule."""

@@ -2,9 +2,13 @@
 
 import json
 import logging
+import math
 import re
 from datetime import datetime, timezone
 
+from counter.process.clock import Clock
+
+REPEAT_AFTER_S = 600.0
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 PLACEHOLDER = re.compile(r"(?:(\w+)=)?%[-.0-9]*[a-z]")  # such as addr=%s
 
@@ -42,3 +46,21 @@ def configure(level: str, format: str) -> None:
     logging.basicConfig(level=level.upper(), handlers=[handler])
     logging.getLogger("urllib3").setLevel(logging.ERROR)  # it warns of every retry
     logging.raiseExceptions = False  # stderr may be closed, or on a full disk
+
+
+class Throttle:
+    """Keeps a problem that persists from flooding the log. A race only repeats a line."""
+
+    def __init__(self, logger: logging.Logger, clock: Clock) -> None:
+        self._logger = logger
+        self._clock = clock
+        self._logged: set[str] = set()
+        self._forget_at = -math.inf
+
+    def warn(self, message: str, topic: str, *arguments: object) -> None:
+        """Log a warning, unless there has been one with the same first argument lately."""
+        if self._clock.monotonic() >= self._forget_at:
+            self._logged, self._forget_at = set(), self._clock.monotonic() + REPEAT_AFTER_S
+        if topic not in self._logged:
+            self._logged.add(topic)
+            self._logger.warning(message, topic, *arguments)

@@ -83,6 +83,7 @@ class Metrics:
             unconfirmed[labels] = self.store.ownership.estimate_unconfirmed(peer.vector)
             skews[labels] = peer.skew_s
         yield "peers", "Peers, by state.", states
+        yield "syncs_failed_total", "Syncs that were given up.", {"": self.peers.failed_syncs}
         yield "peer_unconfirmed_increments", "Our increments that a peer lacks.", unconfirmed
         yield "peer_clock_skew_seconds", "How far a peer's clock is ahead of ours.", skews
 
