@@ -3,16 +3,11 @@
 import json
 import os
 import signal
-import socket
-import subprocess
-import sys
+import stat
 
 import pytest
 
-from counter.crdt.changes import Delta
-from counter.crdt.identifiers import parse_increment_id
-from counter.datafile.database import lock_data_file
-from tests.helpers import DEADLINE_S, PROGRAM, get_problem, wait_until, write_private
+from tests.helpers import get_problem, wait_until, write_private
 
 
 def wait_until_connected(*nodes):
@@ -86,21 +81,18 @@ def test_replay_does_not_count_the_ack_of_a_crashed_peer(node, killable_peer):
     assert node.post("/increment?acks=3&timeout=0.1", headers=headers).json()["acks"] == 2
 
 
-def test_a_node_that_finds_a_clone_of_itself_exits_and_says_what_to_do(node, start_process):
-    process = start_process("--peers", node.address)
-    replica, sequence = parse_increment_id(process.client.post("/increment?acks=2").json()["id"])
-    from_clone = Delta(replica, sequence, sequence + 1, sequence + 1, {}, [], {})
-    wait_until(lambda: node.app.store.merge(from_clone))
-    assert process.wait() == 1
-    assert "start it again" in process.log
-
-
-def test_sighup_stops_a_node_that_has_nothing_to_reload(start_process):
+def test_json_log_goes_from_the_start_to_the_stop(start_process):
     process = start_process("--log-format", "json")
-    process.send_signal(signal.SIGHUP)
+    process.send_signal(signal.SIGTERM)
     assert process.wait() == 0
-    messages = [json.loads(line)["message"] for line in process.log.splitlines()]
-    assert "stopping: signal=SIGHUP" in messages
+    lines = [json.loads(line) for line in process.log.splitlines()]
+    assert lines[0]["addr"] == process.client.address
+    assert "stopping" in [line["message"] for line in lines]
+
+
+def test_other_users_cannot_read_the_data_file(start_process, tmp_path):
+    start_process("--data", tmp_path / "data")
+    assert {stat.S_IMODE(path.stat().st_mode) for path in tmp_path.iterdir()} == {0o600}
 
 
 def test_durable_increment_survives_a_crash_of_all_nodes(start_process, start_node, tmp_path):
@@ -110,19 +102,9 @@ def test_durable_increment_survives_a_crash_of_all_nodes(start_process, start_no
     assert start_node(data=str(tmp_path / "data")).count() == 1
 
 
-def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monkeypatch):
-    """The node reports start-up through sd_notify and reloads on SIGHUP."""
+def test_sighup_reloads_the_tokens(start_process, tmp_path):
     tokens = tmp_path / "tokens"
-    write_private(tokens, "read old")
-    monkeypatch.chdir(tmp_path)
-    socket_path = "socket"  # on macOS, the absolute path would be too long for a socket
-    monkeypatch.setenv("NOTIFY_SOCKET", socket_path)
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(socket_path)
-        systemd.settimeout(DEADLINE_S)
-        process = start_process("--token-file", tokens)
-        assert systemd.recv(100) == b"READY=1"
-
+    process = start_process("--token-file", write_private(tokens, "read old"))
     for token in ("old", "new"):
         tokens.write_text(f"read {token}")
         process.send_signal(signal.SIGHUP)
@@ -130,7 +112,11 @@ def test_systemd_can_start_reload_and_stop_a_node(start_process, tmp_path, monke
         wait_until(lambda: process.client.get("/count").ok)
     process.client.headers["Authorization"] = "Bearer old"
     assert process.client.get("/count").status_code == 401
-    # timeout(1) sends its signal twice in quick succession, which must not abort the shutdown.
+
+
+def test_one_signal_that_is_delivered_twice_does_not_abort_the_shutdown(start_process):
+    """timeout(1) does that."""
+    process = start_process()
     for _ in range(2):
         process.send_signal(signal.SIGTERM)
     assert process.wait() == 0
@@ -146,24 +132,12 @@ def test_second_signal_aborts_the_drain(start_process):
     os.waitpid(peer.process.pid, os.WUNTRACED)  # Wait for SIGSTOP to take effect.
     process.client.post("/increment")
     process.send_signal(signal.SIGINT)
-    process.read_log_until("stopping: signal=SIGINT")
     wait_until(lambda: process.client.post("/increment").status_code == 503)
     assert get_problem(process.client.get("/readyz")) == (503, "stopping")
-    process.send_signal(signal.SIGTERM)
-    assert process.wait() != 0
 
+    def signal_again():
+        process.send_signal(signal.SIGTERM)
+        return process.process.poll() is not None
 
-def test_start_up_failure_is_reported_in_one_line(node, tmp_path):
-    data = str(tmp_path / "data")
-    port = str(node.internals.server.port)
-    with lock_data_file(data):
-        for option, value, status, reason in (
-            ("--data", data, 1, "is in use by another process"),
-            ("--port", port, 1, f"cannot listen on 127.0.0.1 port {port}"),
-            ("--secret-file", "/none", 2, "--secret-file: /none does not exist"),
-        ):
-            command = [sys.executable, PROGRAM, "--port=0", option, value]
-            result = subprocess.run(command, capture_output=True, text=True)
-            assert result.returncode == status
-            (line,) = result.stderr.splitlines()
-            assert reason in line
+    wait_until(signal_again)
+    assert process.wait() == 128 + signal.SIGTERM

@@ -1,53 +1,62 @@
 """The server keeps serving, whatever individual clients do."""
 
 import contextlib
+import gc
 import socket
 import threading
-import time
 from unittest.mock import Mock
 
 import pytest
 
-from counter.http import connections
-from counter.http.connections import ConnectionPhase
-from counter.http.messages import HttpError, Response
+from counter.config import Config
+from counter.http import connections, handler
+from counter.http.connections import RESERVED_CONNECTIONS, ConnectionTable
+from counter.http.exchange import HttpRequest, Response
+from counter.http.handler import Application
 from counter_server import CounterServer
 from tests.helpers import DEADLINE_S, wait_until
 
+MAX_CONNECTIONS = 10
+CAPACITY = MAX_CONNECTIONS + RESERVED_CONNECTIONS
 
-def endless_stream(chunk):
+
+def endless_stream(piece):
     while True:
-        yield chunk
-        time.sleep(0.01)
+        yield piece
 
 
-def echo(head, connection):
+def echo(request):
     """Respond with the path and the body, except on a few special paths."""
-    try:
-        match head.path:
-            case "/stream":
-                connection.reserve_stream()
-                return Response(200, (chunk for chunk in [b"", b"first ", b"second"]))
-            case "/forever":
-                connection.reserve_stream()
-                return Response(200, endless_stream(b""))
-            case "/busy":
-                connection.reserve_stream()
-                return Response(200, endless_stream(b"event"))
-            case "/large":
-                return Response(200, bytes(2**25))  # larger than the socket buffers
-        return Response(200, head.path.encode() + connection.read_body(100))
-    except HttpError as error:
-        return error.to_response()
+    match request.target:
+        case "/stream":
+            return Response(iter([b"", b"first ", b"second"]))
+        case "/quiet":
+            return Response(endless_stream(b""))
+        case "/endless":
+            return Response(endless_stream(bytes(9999)))
+        case "/large":
+            return Response(bytes(2**25))  # larger than the socket buffers
+    return Response(request.target.encode() + request.body)
+
+
+def echo_to_peer(request, body):
+    return Response(b"".join(body))
 
 
 @pytest.fixture
-def server():
-    server = CounterServer("127.0.0.1", 0, max_connections=10, tls=None)
-    server.application = echo
-    server.start()
+def table():
+    return ConnectionTable(MAX_CONNECTIONS)
+
+
+@pytest.fixture
+def server(table):
+    server = CounterServer(Config(port=0), table, Application(echo, echo_to_peer))
+    accept_thread = threading.Thread(target=server.serve_forever, args=[0.01])
+    accept_thread.start()
     yield server
-    assert server.stop(DEADLINE_S)
+    server.stop(DEADLINE_S)
+    accept_thread.join()
+    assert table.count() == 0
 
 
 @pytest.fixture
@@ -56,7 +65,7 @@ def send(server):
     with contextlib.ExitStack() as stack:
 
         def send(data):
-            client = socket.create_connection((server.host, server.port), DEADLINE_S)
+            client = socket.create_connection(server.server_address, DEADLINE_S)
             stack.enter_context(client).sendall(data)
             return client
 
@@ -75,9 +84,10 @@ def read_status(client):
     return int(client.recv(9999).split()[1])
 
 
-def accepts_persistent_connection(send):
-    """Return whether the server has room to keep a new connection open after a request."""
-    return b"Connection: close" not in send(make_request("/")).recv(999)
+def is_closed(client):
+    with contextlib.suppress(ConnectionResetError):
+        return client.recv(999) == b""
+    return True
 
 
 PARTIAL_REQUESTS = [
@@ -88,7 +98,12 @@ PARTIAL_REQUESTS = [
 
 
 def test_connection_closes_when_a_stream_ends(send):
-    assert read_all(send(make_request("/stream"))).endswith(b"\r\n\r\nfirst second")
+    chunks = b"6\r\nfirst \r\n6\r\nsecond\r\n0\r\n\r\n"
+    assert read_all(send(make_request("/stream"))).endswith(b"\r\n\r\n" + chunks)
+
+
+def test_stream_is_not_chunked_for_http_1_0(send):
+    assert read_all(send(b"GET /stream HTTP/1.0\r\n\r\n")).endswith(b"\r\n\r\nfirst second")
 
 
 def test_expect_100_continue(send):
@@ -122,92 +137,119 @@ def test_protocol_errors_are_problem_documents(send, data):
     assert b"application/problem+json" in read_all(send(data))
 
 
+def test_only_a_peer_may_send_a_large_body(send):
+    size = handler.MAX_BODY_BYTES + 1
+    for path, status in ("/", 413), ("/internal/sync", 200):
+        request = make_request(path, "POST", f"Content-Length: {size}\r\n")
+        assert read_status(send(request + bytes(size))) == status
+
+
+def test_idle_connection_keeps_nothing_of_its_last_request(send):
+    def is_remembered():
+        for each in gc.get_objects():
+            if isinstance(each, handler.RequestHandler) and "private" in repr(vars(each)):
+                return True
+            if isinstance(each, HttpRequest) and each.target == "/private":
+                return True
+        return False
+
+    assert read_status(send(make_request("/private"))) == 200
+    wait_until(lambda: not is_remembered())
+
+
 def test_longest_idle_connection_is_evicted(send):
     clients = []
-    for _ in range(20):
-        clients.append(send(make_request("/") + b"\r\n"))
+    for _ in range(CAPACITY + 1):
+        clients.append(send(make_request("/")))
         assert read_status(clients[-1]) == 200
-    assert clients[0].recv(999) == b""
-    clients[-1].sendall(make_request("/"))
-    assert read_status(clients[-1]) == 200
+    assert is_closed(clients[0])
+    clients[1].sendall(make_request("/"))
+    assert read_status(clients[1]) == 200
 
 
 @pytest.mark.parametrize("data", [b"", *PARTIAL_REQUESTS])
-def test_slow_clients_cannot_lock_others_out(server, send, data):
-    for _ in range(100):
+def test_slow_clients_cannot_lock_others_out(send, data):
+    for _ in range(2 * CAPACITY):
         send(data)
-    wait_until(lambda: accepts_persistent_connection(send))
     assert read_status(send(make_request("/"))) == 200
 
 
-def test_streams_leave_room_for_other_requests(send):
-    statuses = [read_status(send(make_request("/forever"))) for _ in range(10)]
-    assert statuses == [200] * 9 + [503]
-    wait_until(lambda: accepts_persistent_connection(send))
+def test_peers_and_probes_get_in_while_clients_take_every_place(send, caplog):
+    for _ in range(MAX_CONNECTIONS):
+        assert read_status(send(make_request("/quiet"))) == 200
+    for _ in range(2):
+        assert b"connections-full" in read_all(send(make_request("/")))
+    assert caplog.messages == ["refusing connections: this node has reached --max-connections"]
+    for path in "/healthz", "/readyz", "/metrics", "/internal/sync":
+        assert read_status(send(make_request(path))) == 200
+
+
+def test_stream_ends_when_its_client_hangs_up(send, table):
+    with send(make_request("/quiet")) as client:
+        assert read_status(client) == 200
+        assert len(table.streams) == 1
+    wait_until(lambda: table.count() == len(table.streams) == 0)
 
 
 @pytest.mark.parametrize("data", PARTIAL_REQUESTS)
 def test_incomplete_request_times_out(send, monkeypatch, data):
-    client = send(data)
-    monkeypatch.setitem(connections.TIMEOUTS_S, ConnectionPhase.READING, 0)
-    assert read_status(client) == 408
+    monkeypatch.setattr(handler, "CLIENT_TIMEOUT_S", 0)
+    monkeypatch.setattr(connections, "CLIENT_TIMEOUT_S", 2 * DEADLINE_S)
+    assert is_closed(send(data))
 
 
-def test_client_that_never_reads_is_disconnected(server, send, monkeypatch):
-    assert read_status(send(make_request("/large"))) == 200
-    monkeypatch.setitem(connections.TIMEOUTS_S, ConnectionPhase.WRITING, 0)
-    monkeypatch.setattr(connections, "STALL_S", 0)
-    wait_until(lambda: not server.connections)
+@pytest.mark.parametrize("path", ["/large", "/endless"])
+def test_client_that_never_reads_is_disconnected(send, table, monkeypatch, path):
+    monkeypatch.setattr(connections, "IDLE_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(handler, "CLIENT_TIMEOUT_S", 0.5)
+    assert read_status(send(make_request(path))) == 200
+    wait_until(lambda: table.count() == 0)
 
 
 @pytest.mark.parametrize("error", [RuntimeError, MemoryError])
 def test_server_recovers_from_a_thread_shortage(send, monkeypatch, error):
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", Mock(side_effect=error))
-        assert send(b"").recv(999) == b""
+        assert b"out of threads" in send(b"").recv(999)
     assert read_status(send(make_request("/"))) == 200
 
 
-def test_open_connections_give_way_while_new_ones_are_queuing(server, send, monkeypatch):
-    monkeypatch.setattr("counter.http.fairness.SLOW_ACCEPT_S", -1)
-    is_keeping_up = Mock(wraps=server.accept_priority._is_keeping_up)
-    server.accept_priority._is_keeping_up = is_keeping_up
-    with server.connections._lock:  # holds up the accept thread
-        clients = [send(make_request("/")) for _ in range(3)]
-    assert [read_status(client) for client in clients] == [200] * 3
-    is_keeping_up.clear.assert_called()
-    wait_until(is_keeping_up.is_set)
-
-    is_keeping_up.is_set = lambda: False
-    assert read_status(send(make_request("/"))) == 200
-    wait_until(lambda: is_keeping_up.wait.called)
-
-
-def test_stop_closes_a_stream_that_is_never_idle(server, send):
-    assert read_status(send(make_request("/busy"))) == 200
-    assert server.stop(DEADLINE_S)
+def test_open_connections_give_way_while_new_ones_are_accepted(send, table):
+    client = send(make_request("/"))
+    assert read_status(client) == 200
+    wait_until(table._may_continue.is_set)
+    with table.paused():
+        client.sendall(make_request("/") * 2)
+        client.settimeout(0.2)
+        responses = b""
+        with contextlib.suppress(TimeoutError):
+            while True:
+                responses += client.recv(999)
+        assert responses.count(b"200 OK") <= 1
+    client.settimeout(DEADLINE_S)
+    assert read_status(client) == 200
 
 
-def test_stop_closes_idle_connections_and_rejects_partial_requests(server, send):
+def test_stop_closes_idle_connections_and_partial_requests(server, send):
     idle = send(make_request("/"))
     assert read_status(idle) == 200
     slow = send(b"GET / HTTP/1.1\r\n")
-    assert server.stop(DEADLINE_S)
-    assert idle.recv(999) == b""
-    assert read_status(slow) == 503
+    server.stop(DEADLINE_S)
+    assert is_closed(idle)
+    assert is_closed(slow)
 
 
 def test_stop_serves_connections_in_the_listen_backlog(server, send):
     assert read_status(send(make_request("/"))) == 200
     server.shutdown()
     clients = [send(make_request("/")) for _ in range(5)]
-    assert server.stop(DEADLINE_S)
+    server.stop(DEADLINE_S)
     assert [read_status(client) for client in clients] == [200] * 5
 
 
 @pytest.mark.parametrize("has_ipv6", sorted({False, socket.has_dualstack_ipv6()}))
-def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, has_ipv6):
+def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, table, has_ipv6):
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: has_ipv6)
-    with CounterServer("::", 0, max_connections=10, tls=None) as server:
-        assert server.host == ("::" if has_ipv6 else "0.0.0.0")
-        socket.create_connection(("127.0.0.1", server.port), DEADLINE_S).close()
+    with CounterServer(Config(host="::", port=0), table, Mock()) as server:
+        assert server.server_address[0] == ("::" if has_ipv6 else "0.0.0.0")
+        socket.create_connection(("127.0.0.1", server.server_port), DEADLINE_S).close()

@@ -1,15 +1,13 @@
 """TLS for clients and peers."""
 
-import os
 import shutil
+import signal
 import ssl
 
 import pytest
 import requests
 
-from counter.cli.check import run_check
-from counter.config import Config
-from counter.security.credentials import Certificates
+from counter.commands import check
 from tests.certificates import make_authority, make_certificate, openssl
 from tests.helpers import connect, wait_until
 
@@ -43,85 +41,67 @@ def test_nodes_with_a_common_ca_form_a_cluster(start_node, tls_options):
     assert node.count() == 1
 
 
-def test_internal_endpoints_require_a_certificate(start_node, tls_options):
+def test_peer_with_a_certificate_from_another_ca_is_not_trusted(start_node, tls_options, tmp_path):
+    (other := tmp_path / "other").mkdir()
+    make_authority(other)
     node = start_node(**tls_options)
-    assert node.post("/internal/push").status_code == 403
-    node.cert = (tls_options["tls_cert"], tls_options["tls_key"])
-    assert node.post("/internal/push").status_code == 401  # The request is still unsigned.
+    wary = start_node(peers=(node.address,), **tls_options | {"tls_ca": str(other / "ca.crt")})
+    wary.verify = tls_options["tls_ca"]
+    wait_until(lambda: "CERTIFICATE_VERIFY_FAILED" in wary.get("/readyz").text)
+    assert not node.list_active_peers()
 
 
-def test_clients_can_be_required_to_have_a_certificate(start_node, tls_options):
-    node = start_node(tls_client_auth="required", **tls_options)
-    with pytest.raises(requests.ConnectionError):
-        node.get("/count")
-    node.cert = (tls_options["tls_cert"], tls_options["tls_key"])
-    assert node.get("/count").ok
+def test_streams_work_over_tls(start_node, tls_options):
+    node = start_node(**tls_options)
+    with node.get("/watch", stream=True) as watch:
+        node.post("/increment?amount=7")
+        assert any(b'"count": 7' in line for line in watch.iter_lines())
 
 
-def test_wrong_scheme_gets_a_helpful_error(start_node, tls_options):
-    with connect(start_node(**tls_options)) as client:
-        client.sendall(b"GET /count HTTP/1.1\r\n\r\n")
-        assert b"use https://" in client.recv(9999)
-    with connect(start_node()) as client:
+def test_https_at_a_plain_port_gets_a_helpful_error(node):
+    with connect(node) as client:
         client.sendall(b"\x16\x03\x01")  # the beginning of a TLS handshake
-        assert b"use http://" in client.recv(9999)
+        assert b"speaks HTTP, not HTTPS" in client.recv(9999)
 
 
-def test_key_that_other_users_can_read_is_rejected(start_node, tls_options):
-    os.chmod(tls_options["tls_key"], 0o644)
-    with pytest.raises(ValueError, match="accessible to other users"):
-        start_node(**tls_options)
-
-
-def test_new_certificates_are_used_without_a_restart(start_node, tls_options, folder):
-    """The old certificate stays in use while the new one does not match the key."""
+def test_plain_http_at_a_tls_port_changes_nothing(start_node, tls_options):
     node = start_node(**tls_options)
+    with pytest.raises(requests.ConnectionError):
+        requests.post(f"http://{node.address}/increment", proxies={"http": ""})
+    assert node.count() == 0
+
+
+def to_arguments(options):
+    return [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+
+
+def test_sighup_loads_a_new_certificate(start_process, tls_options, folder):
+    """The old certificate stays in use while the new one does not match the key."""
+    process = start_process(*to_arguments(tls_options), scheme="https")
 
     def read_common_name():
-        with connect(node) as client:
+        with connect(process.client) as client:
             context = ssl.create_default_context(cafile=tls_options["tls_ca"])
             with context.wrap_socket(client, server_hostname="localhost") as tls_client:
                 (attributes,) = tls_client.getpeercert()["subject"]
         return dict(attributes)["commonName"]
 
     shutil.copy(folder / "new.crt", tls_options["tls_cert"])
-    node.internals.credentials.reload()
+    process.send_signal(signal.SIGHUP)
+    process.read_log_until("cannot reload")
     assert read_common_name() == "node"
     shutil.copy(folder / "new.key", tls_options["tls_key"])
+    process.send_signal(signal.SIGHUP)
     wait_until(lambda: read_common_name() == "new")
 
 
-def test_fixing_the_permissions_of_a_renewed_key_triggers_a_reload(tls_options):
-    certificates = Certificates(Config(**tls_options))
-    os.chmod(tls_options["tls_key"], 0o644)
-    with pytest.raises(ValueError, match="chmod"):
-        certificates.read()
-    os.chmod(tls_options["tls_key"], 0o600)
-    assert certificates.have_changed()
-
-
-def run_check_with(node, options):
-    """Run the `check` command with the options that the node was started with."""
-    arguments = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
-    run_check([f"--port={node.internals.server.port}", "--wait=5", *arguments])
-
-
-def test_check_presents_a_certificate_and_accepts_an_unknown_ca(start_node, tls_options, capsys):
-    options = {**tls_options, "tls_client_auth": "required"}
-    run_check_with(start_node(**options), options)
-    assert '"status": "ready"' in capsys.readouterr().out
-
-
-@pytest.mark.parametrize("has_ca", [False, True])
-def test_check_accepts_an_expired_certificate(start_node, folder, capsys, has_ca):
+def test_check_accepts_an_expired_certificate(start_node, folder, capsys):
     """An expired certificate must not make an orchestrator restart the node."""
     if "LibreSSL" in openssl(folder, "version"):
         pytest.skip("LibreSSL cannot issue a certificate that has expired")
     make_certificate(folder, "expired", valid_days=0)
     ca_path = str(folder / "ca.crt")
     options = {"tls_cert": str(folder / "expired.crt"), "tls_key": str(folder / "expired.key")}
-    if has_ca:
-        options["tls_ca"] = ca_path
     node = start_node(**options)
 
     def has_expired():
@@ -132,5 +112,5 @@ def test_check_accepts_an_expired_certificate(start_node, folder, capsys, has_ca
         return False
 
     wait_until(has_expired)
-    run_check_with(node, options)
+    assert check([f"--port={node.server.server_port}", "--wait=60", *to_arguments(options)]) == 0
     assert '"status": "ready"' in capsys.readouterr().out

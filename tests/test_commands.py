@@ -1,0 +1,25 @@
+"""The `check` command."""
+
+from counter.commands import check
+from tests.helpers import UNREACHABLE
+
+
+def test_check_asks_for_health_and_with_wait_for_readiness(start_node, capsys):
+    joining = start_node(peers=(UNREACHABLE,))
+    port = f"--port={joining.server.server_port}"
+    assert check([port]) == 0
+    assert capsys.readouterr().out == '{"status": "alive"}\n'
+    assert check([port, "--wait=0.1"]) == 1
+    assert UNREACHABLE in capsys.readouterr().err
+
+
+def test_check_takes_the_nodes_options_from_the_environment(node, monkeypatch, capsys):
+    monkeypatch.setenv("COUNTER_PORT", str(node.server.server_port))
+    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")
+    assert check(["--wait=60", "--host=::", "--insecure"]) == 0
+    assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'
+
+
+def test_check_fails_if_no_node_responds(capsys):
+    assert check(["--port=1"]) == 1
+    assert capsys.readouterr().err.startswith("no response from http://127.0.0.1:1/healthz")
