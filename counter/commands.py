@@ -2,7 +2,6 @@
 
 import logging
 import os
-import sqlite3
 import sys
 import time
 from collections.abc import Callable
@@ -11,8 +10,8 @@ import requests
 import urllib3
 
 from counter.config import WAIT, Config, Parser, parse_arguments
-from counter.disk.datafile import back_up
-from counter.errors import ConfigError
+from counter.disk.database import back_up
+from counter.errors import ConfigError, DataFileError
 from counter.process import logs
 from counter.process.addresses import is_wildcard, join_address
 
@@ -37,8 +36,9 @@ def run(arguments: list[str], serve: Callable[[Config], bool]) -> int:
     except ConfigError as error:
         log.error("%s", error)
         return 2
-    except sqlite3.Error as error:
-        log.error("cannot use --data %s: %s", config.data, error)
+    except DataFileError as error:
+        log.error("%s", error)
+        return error.exit_status
     except OSError as error:
         log.error("%s", error)
     return 1

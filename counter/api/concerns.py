@@ -52,7 +52,6 @@ class Confirmations:
 
     replicator: Replication
     data_file: DataFile | None
-    progress: Progress
     clock: Clock
 
     def parse(self, query: Query) -> WriteConcern | None:
@@ -79,9 +78,8 @@ class Confirmations:
             acks = self.replicator.wait_for_acks(write_id, concern.acks, concern.timeout_s)
             fields["acks"] = acks
             is_replicated = acks >= concern.acks
-        if concern.is_durable and (file := self.data_file):
-            timeout_s = deadline - self.clock.monotonic()
-            is_saved = self.progress.wait_until(lambda: file.has(write_id), timeout_s)
+        if concern.is_durable and self.data_file:
+            is_saved = self.data_file.wait_until_saved(write_id, deadline - self.clock.monotonic())
             fields["durable"] = is_saved
         return Confirmation(is_complete=is_replicated and is_saved, fields=fields)
 

@@ -39,7 +39,10 @@ class Status:
     def check_readiness(self, request: Request) -> Response:
         """GET /readyz: report whether the node has caught up and trusts its clock."""
         self.lifecycle.require_ready()
-        return json_response({"status": "ready", "alone": not self.peers.known()})
+        body = {"status": "ready", "alone": not self.peers.known()}
+        if self.data_file:  # a node whose disk fails stays ready, and counts in memory
+            body["data"] = "failing" if self.data_file.error else "ok"
+        return json_response(body)
 
     def show_time(self, request: Request) -> Response:
         """GET /time: return the node's clock, as Unix time and as local time in its zone."""

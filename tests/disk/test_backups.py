@@ -1,0 +1,113 @@
+"""A backup is a complete copy of a data file, or else it does not exist."""
+
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from counter.disk.database import back_up
+from counter.errors import DataFileError
+from tests.disk.files import (
+    collect_garbage,
+    dump,
+    fill,
+    full_disk,
+    is_durable,
+    load,
+    make_store,
+    open_file,
+    read_folder,
+    save,
+)
+from tests.helpers import PROGRAM, add, count, delete, new_store, run_program, sync
+
+
+@pytest.fixture
+def copy(tmp_path):
+    """Where a test's backup goes."""
+    return tmp_path / "copy"
+
+
+def assert_fails_and_changes_nothing(path, destination, message):
+    before = read_folder(path.parent)
+    with pytest.raises(DataFileError, match=message):
+        back_up(str(path), str(destination))
+    assert read_folder(path.parent) == before
+
+
+def test_command_writes_one_private_file_with_everything(path, copy):
+    store = make_store()
+    save(path, store)
+    before = read_folder(path.parent)
+    run_program(sys.executable, PROGRAM, "--data", path, "--backup", copy)
+    assert read_folder(path.parent).keys() == {*before, "copy"}
+    assert copy.stat().st_mode & 0o777 == 0o600
+    assert dump(load(copy)) == dump(store)
+
+
+def test_backup_of_a_node_that_is_writing_has_only_whole_batches(path, tmp_path, start_process):
+    client = start_process("--data", path).client
+
+    def write(times):
+        for _ in range(times):
+            response = client.post("/increments?durable=true&timeout=60", json={"a": 1, "z": 1})
+            assert response.json()["durable"]
+
+    write(1)
+    with ThreadPoolExecutor() as pool:
+        writing = pool.submit(write, 100)
+        for number in range(20):
+            back_up(str(path), str(tmp_path / f"copy-{number}"))
+            restored = load(tmp_path / f"copy-{number}")
+            assert count(restored, "a") == count(restored, "z") > 0
+        writing.result()
+
+
+def test_backup_that_is_restored_on_two_nodes_counts_once(path, tmp_path):
+    store = make_store()
+    save(path, store)
+    add(store, "counter-0")
+    for name in ("one", "two"):
+        back_up(str(path), str(tmp_path / name))
+        sync(load(tmp_path / name), store)
+    assert count(store, "counter-0") == 2
+
+
+def test_new_backup_lacks_a_deleted_name_even_before_a_vacuum(path, copy, monkeypatch):
+    monkeypatch.setattr("counter.disk.datafile.DataFile._vacuum", lambda *_: None)
+    store, file = open_file(path)
+    assert is_durable(file, add(store, "secret"))
+    delete(store, "secret")
+    collect_garbage(store)
+    assert is_durable(file, add(store, "kept"))
+    back_up(str(path), str(copy))
+    file.close()
+    assert b"kept" in copy.read_bytes()
+    assert b"secret" not in copy.read_bytes()
+
+
+def test_missing_or_empty_file_gives_no_backup(path, copy):
+    assert_fails_and_changes_nothing(path, copy, "check the path")
+    path.touch()
+    assert_fails_and_changes_nothing(path, copy, "not a data file")
+
+
+def test_damaged_file_gives_no_backup(path, copy):
+    save(path, make_store())
+    path.write_bytes(path.read_bytes().replace(b"[50]", b"[51]"))
+    assert_fails_and_changes_nothing(path, copy, "data is damaged")
+
+
+def test_backup_overwrites_nothing(path, copy):
+    save(path, make_store())
+    copy.write_text("precious")
+    assert_fails_and_changes_nothing(path, copy, "exists")
+    assert_fails_and_changes_nothing(path, path, "exists")
+
+
+def test_backup_that_does_not_fit_leaves_no_file(path, copy):
+    store = new_store()
+    fill(store, "views/page-%d@1d", 2000)
+    save(path, store)
+    with full_disk(path.stat().st_size // 2):
+        assert_fails_and_changes_nothing(path, copy, "copy .* free space")

@@ -1,0 +1,164 @@
+"""A data file gives back what was saved. Any other file is refused, and left as it is."""
+
+import contextlib
+import os
+import random
+import shutil
+import sqlite3
+
+import pytest
+
+from counter.disk import database
+from counter.errors import DataFileError
+from tests.disk.files import (
+    dump,
+    fill,
+    is_durable,
+    load,
+    make_store,
+    new_key,
+    open_file,
+    read_folder,
+    save,
+)
+from tests.helpers import add, count, new_store
+
+
+def execute(path, script):
+    with contextlib.closing(sqlite3.connect(path)) as db:
+        db.executescript(script)
+
+
+def test_every_kind_of_change_can_be_loaded(path):
+    store = make_store()
+    save(path, store)
+    loaded = load(path)
+    assert dump(loaded) == dump(store)
+    assert count(loaded, "twice") == 1
+    assert add(loaded, "twice", key=new_key("order-1")).is_replay
+
+
+def test_loaded_rows_can_be_sent_to_a_peer_that_has_some_of_them(path):
+    store, peer = new_store(), new_store()
+    add(store, "b")
+    peer.merge(store.delta({}))
+    add(store, "a")  # which comes first in the file
+    save(path, store)
+    peer.merge(load(path).delta(peer.vector()))
+    assert dump(peer) == dump(store)
+
+
+def test_file_of_several_megabytes_is_loaded_and_one_that_is_cut_short_is_not(path):
+    store = new_store()
+    fill(store, "views/page-%d@1d", 25_000)
+    save(path, store)
+    assert path.stat().st_size > 2_000_000
+    assert dump(load(path)) == dump(store)
+    os.truncate(path, path.stat().st_size - 4096)
+    with pytest.raises(DataFileError, match="damaged"):
+        load(path)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_files_are_private(path, exists):
+    if exists:
+        path.touch()
+        path.chmod(0o644)  # Unlike touch(mode=...), chmod() ignores the umask.
+    store, file = open_file(path)
+    assert is_durable(file, add(store, "visits"))
+    modes = {each.name: each.stat().st_mode & 0o777 for each in path.parent.iterdir()}
+    assert modes == dict.fromkeys(["data", "data-wal", "data-shm", "data-lock"], 0o600)
+    file.close()
+
+
+def test_kill_during_file_creation_is_harmless(path, tmp_path):
+    """Files that are copied in the middle of a transaction look as they would after a kill."""
+    with contextlib.closing(sqlite3.connect(path)) as db:
+        db.executescript(f"PRAGMA synchronous = OFF; {database.CREATE}")
+        shutil.copy(tmp_path / "data-journal", tmp_path / "killed-journal")
+        db.commit()
+    (tmp_path / "killed").write_bytes(path.read_bytes()[:4096])
+    assert load(tmp_path / "killed").vector() == {}
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [({"cluster": "test"}, "--cluster test"), ({"time_zone": "Asia/Tokyo"}, "--time-zone Asia")],
+)
+def test_file_that_was_written_with_other_options_is_refused(path, options, message):
+    save(path, new_store(), **options)
+    before = read_folder(path.parent)
+    with pytest.raises(DataFileError, match=message) as caught:
+        load(path)
+    assert caught.value.exit_status == 2
+    assert read_folder(path.parent) == before
+
+
+@pytest.mark.parametrize("content", [b"visits,1\n", b"\0" * 9000, b"S", b"SQLite format 3\0"])
+def test_other_files_are_refused_and_left_untouched(path, content):
+    path.write_bytes(content)
+    with pytest.raises(DataFileError, match="not a data file"):
+        load(path)
+    assert read_folder(path.parent) == {"data": content}
+
+
+@pytest.mark.parametrize(
+    ("statement", "message"),
+    [
+        ("PRAGMA user_version = 99", "later version"),
+        ("PRAGMA application_id = 1", "not a data file"),
+        ("DELETE FROM meta", "damaged"),
+        ("UPDATE meta SET json = replace(json, 'UTC', 'GMT')", "damaged"),
+        ("UPDATE rows SET json = replace(json, '[50]', '[51]')", "damaged"),
+        ("UPDATE rows SET slot = replace(slot, 'counter-49', 'counter-94')", "damaged"),
+    ],
+)
+def test_an_unusable_database_is_refused_with_the_reason(path, statement, message):
+    save(path, make_store())
+    execute(path, statement)
+    before = read_folder(path.parent)
+    with pytest.raises(DataFileError, match=message):
+        load(path)
+    assert read_folder(path.parent) == before
+
+
+@pytest.mark.parametrize("trials", [50, pytest.param(2000, marks=pytest.mark.heavy)])
+def test_file_with_a_flipped_bit_is_refused_or_loaded_correctly(path, trials):
+    store = make_store()
+    save(path, store)
+    content = path.read_bytes()
+    rng = random.Random(1)
+    refused = 0
+    for _ in range(trials):
+        damaged = bytearray(content)
+        damaged[rng.randrange(len(content))] ^= 1 << rng.randrange(8)
+        path.write_bytes(damaged)
+        try:
+            assert dump(load(path)) == dump(store)
+        except DataFileError:
+            assert path.read_bytes() == damaged
+            refused += 1
+    assert refused > trials / 10
+
+
+@pytest.mark.parametrize(("name", "message"), [(".", "not a file"), ("no/data", "check the path")])
+def test_impossible_path_is_refused(tmp_path, name, message):
+    with pytest.raises(DataFileError, match=message):
+        load(tmp_path / name)
+
+
+@pytest.mark.parametrize("name", ["data", "link"])
+def test_file_that_is_in_use_is_refused_even_through_a_symbolic_link(path, tmp_path, name):
+    (tmp_path / "link").symlink_to(path)
+    _, file = open_file(path)
+    with pytest.raises(DataFileError, match="in use"):
+        load(tmp_path / name)
+    file.close()
+    load(tmp_path / name)
+
+
+def test_sqlite_needs_no_temporary_directory(path):
+    """A container with a read-only root has none."""
+    in_memory = 2
+    with database.connect(str(path)) as db:
+        assert db.execute("PRAGMA temp_store").fetchone() == (in_memory,)

@@ -1,0 +1,313 @@
+"""A data file follows the store through deletions, crashes, full disks and tampering."""
+
+import contextlib
+import os
+import shutil
+import sqlite3
+import threading
+
+import pytest
+
+from counter.cluster.rpc import Member
+from counter.crdt.table import new_id
+from counter.disk.database import back_up
+from counter.errors import DataFileError
+from counter.model.retention import Policy
+from tests.disk.files import (
+    collect_garbage,
+    dump,
+    fill,
+    full_disk,
+    is_durable,
+    load,
+    make_store,
+    new_key,
+    open_file,
+    read_folder,
+    save,
+)
+from tests.helpers import DEADLINE_S, NOW, add, count, delete, new_store, sync
+
+AFTER_EXPIRY = NOW + 7 * 86_400  # Keys and short windows that date from NOW have expired by then.
+
+
+@pytest.fixture
+def opened(path):
+    """A store with one saved increment of `visits`, and its DataFile."""
+    store, file = open_file(path)
+    assert is_durable(file, add(store, "visits"))
+    return store, file
+
+
+def close_and_compare(path, store, file):
+    """Assert that the file ends up with exactly what the store has."""
+    file.close()
+    assert file.error is None
+    assert dump(load(path)) == dump(store)
+
+
+def expire(store):
+    store.collector.expire_keys(AFTER_EXPIRY)
+    store.collector.expire_windows(frozenset([Policy.parse([])]), AFTER_EXPIRY, AFTER_EXPIRY)
+
+
+def is_on_disk(text, path):
+    return any(text in content for content in read_folder(path.parent).values())
+
+
+# Saving
+
+
+def test_write_is_confirmed_only_after_it_has_been_saved(opened, path):
+    store, file = opened
+    result = add(store, "visits")
+    assert not file.wait_until_saved(result.id, timeout_s=0)
+    assert file.status()["lag_increments"] == 1
+    assert is_durable(file, result)
+    assert file.status()["lag_increments"] == 0
+    close_and_compare(path, store, file)
+
+
+def test_waiting_request_wakes_the_writer(opened, monkeypatch):
+    store, file = opened
+    monkeypatch.setattr("counter.disk.datafile.SAVE_INTERVAL_S", 10 * DEADLINE_S)
+    file.save_when_due()  # for the request in the fixture
+    writer = threading.Thread(target=file.save_when_due, daemon=True)
+    writer.start()
+    assert file.wait_until_saved(add(store, "visits").id, DEADLINE_S)
+    writer.join()
+    file.close()
+
+
+def test_durable_writes_survive_a_kill(path, start_process):
+    node = start_process("--data", path)
+    for _ in range(20):
+        assert node.client.post("/increment?durable=true&timeout=60").json()["durable"]
+    node.kill()
+    assert count(load(path), "default") == 20
+
+
+def test_expired_windows_and_keys_are_deleted_from_the_file(opened, path):
+    store, file = opened
+    assert is_durable(file, add(store, "old@1s", key=new_key("order-1")))
+    expire(store)
+    assert (store.usage().counters, store.usage().idempotency_keys) == (1, 0)
+    close_and_compare(path, store, file)
+
+
+def test_key_that_is_used_again_after_it_expired_stays_in_the_file(opened, path):
+    store, file = opened
+    assert is_durable(file, add(store, "visits", key=new_key("order-1")))
+    expire(store)
+    assert not add(store, "visits", key=new_key("order-1"), now=AFTER_EXPIRY).is_replay
+    close_and_compare(path, store, file)
+
+
+# Erasing
+
+
+def test_deleted_names_leave_a_large_file_and_its_log_under_traffic(opened, path):
+    store, file = opened
+    for round_number in range(10):  # so that SQLite moves the rows between pages
+        for number in range(round_number, 2000, 10):
+            add(store, f"{number}/secret@1d", key=new_key(str(number)))
+        assert is_durable(file, fill(store, f"%d/kept-{round_number}@1d", 2000))
+    assert is_on_disk(b"secret", path)
+    for number in range(2000):
+        delete(store, f"{number}/secret@1d")
+    for _ in range(3):
+        assert is_durable(file, add(store, "visits"))
+        store.collector.collect(store.vector())
+    assert path.stat().st_size > 2_000_000
+    assert not is_on_disk(b"secret", path)
+    close_and_compare(path, store, file)
+
+
+def test_deleted_name_leaves_the_file_of_a_node_that_missed_the_tombstones(opened, path):
+    store, file = opened
+    peer = new_store()
+    assert is_durable(file, add(store, "secret"))
+    sync(store, peer)
+    delete(peer, "secret")
+    collect_garbage(peer)
+    sync(store, peer)
+    file.save_when_due()
+    assert not is_on_disk(b"secret", path)
+    close_and_compare(path, store, file)
+
+
+def test_erasure_that_a_reader_holds_up_is_completed_later(opened, path):
+    store, file = opened
+    assert is_durable(file, add(store, "secret"))
+    with contextlib.closing(sqlite3.connect(path)) as reader:
+        reader.executescript("BEGIN; SELECT * FROM rows")
+        delete(store, "secret")
+        collect_garbage(store)
+        assert is_durable(file, add(store, "visits"))
+        assert is_on_disk(b"secret", path)
+    file.save_when_due()
+    assert not is_on_disk(b"secret", path)
+    close_and_compare(path, store, file)
+
+
+# Failing
+
+
+@pytest.mark.parametrize("max_dropped", [0, 1000])
+def test_node_continues_while_the_disk_is_full(opened, path, caplog, monkeypatch, max_dropped):
+    monkeypatch.setattr("counter.disk.datafile.MAX_DROPPED", max_dropped)
+    store, file = opened
+    assert is_durable(file, add(store, "deleted"))
+    with full_disk(0):
+        delete(store, "deleted")
+        collect_garbage(store)
+        for _ in range(3):
+            assert not is_durable(file, add(store, "visits"))
+        assert not file.wait_until_saved(add(store, "visits").id, 10 * DEADLINE_S)
+        assert not file.status()["ok"]
+        assert "free space" in file.status()["error"]
+    assert is_durable(file, add(store, "visits"))
+    assert file.status()["ok"]
+    close_and_compare(path, store, file)
+    assert len([record for record in caplog.records if record.levelname == "ERROR"]) == 1
+
+
+def test_large_file_recovers_with_little_free_space(opened, path):
+    store, file = opened
+    fill(store, "views/page-%d@1d", 2000)
+    file.close()
+    with full_disk(0):
+        store, file = open_file(path)
+        assert not is_durable(file, add(store, "visits"))
+    with full_disk(path.stat().st_size // 4):
+        assert is_durable(file, add(store, "visits"))
+    close_and_compare(path, store, file)
+
+
+@pytest.mark.parametrize("was_killed", [False, True])
+def test_node_starts_with_its_counts_on_a_full_disk(opened, path, tmp_path, was_killed):
+    _, old_file = opened
+    if was_killed:  # which leaves the increment in the write-ahead log
+        shutil.copy(tmp_path / "data-wal", tmp_path / "copy-wal")
+        shutil.copy(path, tmp_path / "copy")
+    old_file.close()
+    if not was_killed:
+        shutil.copy(path, tmp_path / "copy")
+
+    with full_disk(0):
+        store, file = open_file(tmp_path / "copy")
+        assert not is_durable(file, add(store, "visits"))
+        assert count(store, "visits") == 2
+    close_and_compare(tmp_path / "copy", store, file)
+
+
+def test_file_that_cannot_be_created_on_a_full_disk_is_not_called_damaged(path):
+    with full_disk(0):
+        _, file = open_file(path)
+        file.close()
+    assert "free space" in file.error
+
+
+def test_saving_resumes_when_another_program_releases_its_lock(opened, path):
+    store, file = opened
+    with contextlib.closing(sqlite3.connect(path)) as other_program:
+        other_program.execute("BEGIN IMMEDIATE")
+        assert not is_durable(file, add(store, "visits"))
+    assert is_durable(file, add(store, "visits"))
+    close_and_compare(path, store, file)
+
+
+def replace(path):
+    path.unlink()
+    path.touch()
+
+
+def empty(path):
+    os.truncate(path, 0)
+
+
+@pytest.mark.parametrize("name", ["data", "data-wal"])
+@pytest.mark.parametrize("tamper", [os.unlink, replace, empty])
+def test_nothing_is_durable_in_a_file_that_was_taken_away(opened, path, tmp_path, name, tamper):
+    store, file = opened
+    saved = add(store, "visits")
+    assert is_durable(file, saved)
+    os.utime(tmp_path / name, ns=(0, 0))  # as if time had passed; the file system's clock is coarse
+    tamper(tmp_path / name)
+    assert not is_durable(file, add(store, "visits"))
+    assert not file.wait_until_saved(saved.id, timeout_s=0)
+    file.close()
+
+
+def test_file_that_was_deleted_is_written_and_locked_again(opened, path):
+    store, file = opened
+    for each in path.parent.iterdir():
+        each.unlink()
+    file.save_when_due()
+    assert is_durable(file, add(store, "other"))
+    with pytest.raises(DataFileError, match="in use"):
+        load(path)
+    close_and_compare(path, store, file)
+
+
+def test_older_copy_that_replaces_the_file_is_brought_up_to_date(opened, path, tmp_path):
+    store, file = opened
+    back_up(str(path), str(tmp_path / "old"))
+    delete(store, "visits")
+    collect_garbage(store)
+    assert is_durable(file, add(store, "other"))
+    (tmp_path / "old").replace(path)
+    file.save_when_due()
+    close_and_compare(path, store, file)
+
+
+def test_file_with_other_counts_that_replaces_the_file_is_not_overwritten(opened, path, tmp_path):
+    store, file = opened
+    other = make_store()
+    save(tmp_path / "other", other)
+    for each in tmp_path.glob("data*"):
+        each.unlink()
+    (tmp_path / "other").rename(path)
+    for _ in range(2):
+        assert not is_durable(file, add(store, "visits"))
+    file.close()
+    assert "counts that this node lacks" in file.error
+    assert dump(load(path)) == dump(other)
+
+
+# Members
+
+
+def run_once(path, address):
+    """Save an address as the only member, and return the addresses that were loaded."""
+    _, file = open_file(path, members=[Member(new_id(), address, version="4.0.0")])
+    file.close()
+    return [member.address for member in file.loaded_members]
+
+
+def test_members_survive_a_restart(path):
+    assert run_once(path, "first:1") == []
+    assert run_once(path, "second:1") == ["first:1"]
+    assert run_once(path, "third:1") == ["second:1"]
+
+
+def test_members_of_a_copied_file_are_ignored_only_on_its_first_run(path, tmp_path):
+    run_once(path, "original:1")
+    shutil.copy(path, tmp_path / "copy")
+    assert run_once(tmp_path / "copy", "first:1") == []
+    assert run_once(tmp_path / "copy", "second:1") == ["first:1"]
+
+
+def test_only_downtime_adds_to_the_silence_of_a_member(path, monkeypatch):
+    def set_day(day):
+        monkeypatch.setattr("time.time", lambda: NOW + day * 86_400)
+
+    set_day(0)
+    _, file = open_file(path, members=[Member(new_id(), "peer:1", version="4.0.0")])
+    file.save_when_due()
+    set_day(30)  # without any writes
+    file.close()
+    set_day(31)
+    _, file = open_file(path)
+    file.close()
+    assert [member.silent_s for member in file.loaded_members] == [86_400]
