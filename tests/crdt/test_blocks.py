@@ -29,5 +29,5 @@ def test_shards_add_up_window_by_window():
 
 def test_a_period_may_begin_and_end_outside_the_block():
     amounts = 1, 2, 3, 4
-    assert blocks.within(range(FIRST + 1, FIRST + 3), BLOCK, amounts) == (2, 3)
-    assert blocks.within(range(FIRST - 1, FIRST + 99), BLOCK, amounts) == amounts
+    assert amounts[blocks.part_within(range(FIRST + 1, FIRST + 3), BLOCK)] == (2, 3)
+    assert amounts[blocks.part_within(range(FIRST - 1, FIRST + 99), BLOCK)] == amounts

@@ -71,12 +71,14 @@ class Selector:
         now = self.clock.time()
 
         if width or period:  # the counters outside the page matter too
-            matches = [s for s in self.snapshots.take_all(prefixes, now) if _has_width(s, width)]
+            first_window = period.first_window if period else None
+            everything = self.snapshots.take_all(prefixes, now, first_window)
+            matches = [snapshot for snapshot in everything if _has_width(snapshot, width)]
         else:
             matches = self.snapshots.take_page(prefixes, now, start, limit)
         if any(snapshot.width is not PLAIN for snapshot in matches):
             self.lifecycle.require_clock()
-        live = [snapshot for snapshot in matches if not snapshot.has_expired()]
+        live = [snapshot for snapshot in matches if not snapshot.has_expired]
 
         windows = None
         if period and (live or width):
