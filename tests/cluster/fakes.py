@@ -1,0 +1,58 @@
+"""Messages, clocks and misbehaving servers, for the tests of the peer protocol."""
+
+import contextlib
+import socketserver
+import threading
+from http.server import BaseHTTPRequestHandler
+
+from counter.cluster.rpc import Member, Message
+from counter.crdt.table import new_id
+from tests.helpers import NOW
+
+
+class ManualClock:
+    """A clock that stands still until a test sets `now`, the seconds since it began."""
+
+    now = 0.0
+
+    def monotonic(self):
+        return self.now
+
+    def time(self):
+        return NOW + self.now
+
+
+def new_member(address="h2:1", **fields):
+    return Member(new_id(), address, "4.0", **{"keep": [], **fields})
+
+
+def new_message(sender=None, **fields):
+    """Return a message from a node that has joined and has no writes, apart from `fields`."""
+    message = Message(
+        sender=sender or new_member(),
+        receiver="",
+        time=NOW,
+        has_joined=True,
+        vector={},
+        members=[],
+        rows=None,
+        purged={},
+    )
+    return message._replace(**fields)
+
+
+@contextlib.contextmanager
+def serve(respond):
+    """Yield the address of a server that passes each request and its body to `respond`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            with contextlib.suppress(OSError):
+                respond(self, self.rfile.read(int(self.headers["Content-Length"])))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()

@@ -1,0 +1,145 @@
+"""The encoding of messages, and their delivery over real sockets to peers that misbehave."""
+
+import pytest
+
+from counter.cluster.rpc import HEARTBEAT, MAX_PEERS, SYNC, Body, Message, PeerClient
+from counter.cluster.signing import MAX_LINE_BYTES, RESPONSE, Signer
+from counter.config import Config
+from counter.crdt.slots import Shard
+from counter.crdt.table import Row, new_id
+from counter.errors import Invalid, PeerError, PeerRefused
+from counter.model.retention import MAX_KEEP_RULES
+from peers import new_plain_session
+from replication import new_retry_session
+from tests.cluster.fakes import new_member, new_message, serve
+from tests.helpers import DEADLINE_S, UNREACHABLE
+
+REPLICA = new_id()
+SIGNER = Signer(Config())
+CLIENT = PeerClient(Config(), SIGNER)
+
+
+def new_row(seq):
+    return Row(seq, seq, REPLICA, Shard(f"c{seq}", 0, REPLICA, seq), (1,))
+
+
+def new_large_row(seq):
+    additions = " ".join(["1000000,20818,1000000,1000000"] * 2000)
+    return Row(seq, seq, REPLICA, f"key{seq}", f"request - 1 60 {additions}")
+
+
+def with_rows(count, new_row=new_row):
+    rows = [new_row(seq) for seq in range(1, count + 1)]
+    return new_message(vector={REPLICA: count}, members=[new_member("[::1]:80")], rows=rows)
+
+
+# Encoding
+
+
+@pytest.mark.parametrize(
+    "count, new_row",
+    [(0, new_row), (2300, new_row), (80, new_large_row)],
+    ids=["empty", "many", "large"],
+)
+def test_a_message_survives_any_cut_into_blocks(count, new_row):
+    key, message = SIGNER.begin(SYNC), with_rows(count, new_row)
+    lines = list(Body(key, RESPONSE, message))
+    assert max(map(len, lines)) < MAX_LINE_BYTES
+    body = b"".join(lines)
+    blocks = (body[start : start + 50_001] for start in range(0, len(body), 50_001))
+    assert Message.decode(key.verify(RESPONSE, blocks)) == message
+
+
+def test_a_message_without_its_last_page_is_rejected():
+    *lines, _ = with_rows(2300).encode()
+    with pytest.raises(Invalid, match="2000 of its 2300 rows"):
+        Message.decode(lines)
+
+
+MALFORMED = {
+    "id": {"sender": new_member()._replace(id="x")},
+    "version": {"sender": new_member()._replace(version="4" * 999)},
+    "address": {"members": [new_member("host/path?:80")]},
+    "port": {"members": [new_member("host:99999")]},
+    "short member": {"members": [[new_id()]]},
+    "many members": {"members": [new_member()] * (MAX_PEERS + 1)},
+    "keep rule": {"members": [new_member(keep=["@1d=0"])]},
+    "long keep rule": {"members": [new_member(keep=["x" * 999 + "@1d=9"])]},
+    "many keep rules": {"members": [new_member(keep=["@1d=9"] * (MAX_KEEP_RULES + 1))]},
+    "time": {"time": float("nan")},
+    "flag": {"has_joined": 1},
+    "replica": {"vector": {REPLICA: 2, "x": 1}},
+    "huge seq": {"vector": {REPLICA: 2**64}},
+    "float seq": {"vector": {REPLICA: 2.0}},
+    "row beyond the vector": {"vector": {REPLICA: 1}},
+    "purged beyond the vector": {"purged": {REPLICA: 3}},
+    "order of rows": {"rows": [new_row(2), new_row(1)]},
+    "slot": {"rows": [new_row(1)._replace(slot=["no such kind"])]},
+}
+
+
+@pytest.mark.parametrize("flaw", MALFORMED)
+def test_a_malformed_message_is_rejected(flaw):
+    with pytest.raises(Invalid, match="malformed message"):
+        Message.decode(with_rows(2)._replace(**MALFORMED[flaw]).encode())
+
+
+# Delivery
+
+
+def post_to(address):
+    with new_plain_session(Config()) as session:
+        return CLIENT.post(session, address, HEARTBEAT, new_message(), DEADLINE_S)
+
+
+def problem(status, body=b"{}"):
+    head = b"%d Error\r\nContent-Type: application/problem+json\r\n\r\n" % status
+    return head + body
+
+
+def test_a_failure_is_reported_by_its_root_cause():
+    with pytest.raises(PeerError, match=r"^\[\w+ \d+\] .*refused"):
+        post_to(UNREACHABLE)
+
+
+def test_an_impossible_host_name_is_an_ordinary_failure():
+    with pytest.raises(PeerError):
+        post_to("..:1")
+
+
+@pytest.mark.parametrize(
+    "response, expected, text",
+    [
+        (b"200 OK\r\nContent-Length: 5000\r\n\r\n{", PeerError, "(?i)incomplete|cut short"),
+        (b"200 OK\r\nContent-Length: 3\r\n\r\n{}\n", PeerError, "does not match its signature"),
+        (b"302 Found\r\nLocation: /\r\n\r\n", PeerError, "status 302"),
+        (b"403 Forbidden\r\n\r\nfrom a proxy", PeerError, "status 403"),
+        (problem(503), PeerError, "status 503"),
+        (problem(400, b'{"detail": "malformed message"}'), PeerError, "^malformed message$"),
+        (problem(403, b'{"detail": "the nodes differ"}'), PeerRefused, "^the nodes differ$"),
+        (problem(401), PeerRefused, "does not speak protocol 4"),
+    ],
+)
+def test_a_bad_response_is_classified(response, expected, text):
+    with (
+        serve(lambda request, _: request.wfile.write(b"HTTP/1.1 " + response)) as address,
+        pytest.raises(PeerError, match=text) as caught,
+    ):
+        post_to(address)
+    assert caught.type is expected
+
+
+def test_a_proxy_in_the_environment_is_not_used_for_peers(node, monkeypatch):
+    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")
+    monkeypatch.setenv("no_proxy", "")
+    assert post_to(node.address).sender.id == node.app.peers.own.id
+
+
+def test_the_retry_session_keeps_its_connection(node):
+    message = new_message(receiver=node.app.peers.own.id)
+    with new_retry_session(Config(), backoff_s=0) as session:
+        for _ in range(3):
+            CLIENT.post(session, node.address, SYNC, message, DEADLINE_S)
+        pools = session.get_adapter("http://").poolmanager.pools
+        [key] = pools.keys()
+        assert (pools[key].num_requests, pools[key].num_connections) == (3, 1)

@@ -1,0 +1,50 @@
+"""Which seeds a node still has to find."""
+
+import pytest
+
+from counter.cluster.seeds import Seeds
+from counter.errors import PeerError
+
+TIMEOUT = PeerError("timed out")
+
+
+def resolve_seed(*addresses):
+    seeds = Seeds(["seed:1"])
+    seeds.set_addresses("seed:1", addresses)
+    return seeds
+
+
+def test_a_seed_is_silent_until_all_of_its_addresses_have_responded():
+    seeds = resolve_seed("h1:1", "h2:1")
+    seeds.record_outcome("h1:1", error=None)
+    assert list(seeds.silent()) == ["h2:1"]
+    seeds.record_outcome("h2:1", error=None)
+    assert seeds.silent() == {}
+
+
+def test_a_seed_without_an_address_is_silent():
+    seeds = Seeds(["later:1"])
+    seeds.record_outcome("later:1", TIMEOUT)
+    assert seeds.silent() == {"later:1": TIMEOUT}
+
+
+def test_a_response_outlasts_later_failures_and_lookups():
+    seeds = resolve_seed("h1:1")
+    seeds.record_outcome("h1:1", error=None)
+    seeds.record_outcome("h1:1", TIMEOUT)
+    seeds.set_addresses("seed:1", ["h1:1"])
+    assert seeds.silent() == {}
+
+
+def test_an_address_that_dns_no_longer_returns_is_not_waited_for():
+    seeds = resolve_seed("h1:1")
+    seeds.set_addresses("seed:1", ["h2:1"])
+    seeds.record_outcome("h1:1", TIMEOUT)
+    assert list(seeds.silent()) == ["h2:1"]
+
+
+@pytest.mark.parametrize("listening", ["127.0.0.1:1", "[::1]:1"])
+def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
+    seeds = resolve_seed("127.0.0.1:1", "[::1]:1")
+    seeds.record_outcome(listening, error=None)
+    assert seeds.silent() == {}

@@ -1,0 +1,195 @@
+"""A node frees something only when the other members can no longer need it."""
+
+import threading
+
+import pytest
+
+from counter.cluster.guarded_time import JUMP_GUARD_S, GuardedClock
+from counter.cluster.upkeep import Upkeep
+from counter.config import Config
+from counter.crdt.table import new_id
+from counter.store.store import Store
+from peers import PeerTable
+from tests.cluster.fakes import ManualClock, new_member, new_message
+from tests.helpers import HOUR, NOW, Client, add, delete, wait_until
+
+YEAR = 365 * 24 * HOUR
+
+
+class Scene:
+    """A node's store and upkeep, with peers that a test describes."""
+
+    def __init__(self, **options):
+        config, clock = Config(**options), ManualClock()
+        self.store = Store(config, new_id())
+        self.peers = PeerTable(new_member("h1:1"), config.peer_timeout, clock)
+        self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, GuardedClock(clock))
+        self.pulled = []
+
+    def add_peer(self, *, is_reachable=True, has_joined=True, skew_s=0, synced_at=NOW, keep=()):
+        member = new_member(f"{new_id()}:1", keep=keep)
+        self.peers.merge([member])
+        if is_reachable:
+            self.peers.record_response(member.address, new_message(member, time=NOW + skew_s), 0)
+        if synced_at:
+            self.peers.record_status(new_message(member, time=synced_at, has_joined=has_joined), {})
+        return member
+
+    def pull_from(self, peers, _timeout_s):
+        vector = self.store.vector()
+        for peer in peers:
+            self.pulled.append(peer.member)
+            self.peers.record_status(new_message(peer.member, vector=vector), vector)
+        return []
+
+    def is_deleted_counter_freed(self):
+        add(self.store, "a")
+        delete(self.store, "a")
+        for _ in range(2):
+            self.upkeep.collect_garbage()
+        return self.store.delta({}).rows == []
+
+    def is_old_window_freed(self):
+        add(self.store, "a@1s", now=NOW - 100)
+        self.upkeep.expire()
+        return self.store.usage().windows == 0
+
+
+# Deleted counters
+
+
+def test_a_deleted_counter_is_freed_once_every_member_has_the_deletion():
+    scene = Scene()
+    scene.add_peer()
+    assert scene.is_deleted_counter_freed()
+
+
+@pytest.mark.parametrize("peer", [{"is_reachable": False}, {"has_joined": False}], ids=str)
+def test_garbage_collection_waits_for_a_member_that_it_cannot_sync_with(peer):
+    scene = Scene()
+    scene.add_peer(**peer)
+    assert not scene.is_deleted_counter_freed()
+
+
+@pytest.mark.parametrize("trouble", ["late", "behind", "newcomer"])
+def test_garbage_collection_waits_if_the_sync_goes_wrong(trouble):
+    scene = Scene()
+    scene.add_peer()
+
+    def pull_from(peers, timeout_s):
+        if trouble == "newcomer":
+            scene.add_peer()
+        if trouble != "behind":
+            scene.pull_from(scene.peers.known(), timeout_s)
+        return peers if trouble == "late" else []
+
+    scene.upkeep.pull_from = pull_from
+    assert not scene.is_deleted_counter_freed()
+
+
+def test_a_node_full_of_garbage_goes_on_without_the_absent_but_syncs_with_the_rest(caplog):
+    scene = Scene(max_windows=5)
+    scene.add_peer(is_reachable=False)
+    present = scene.add_peer()
+    assert scene.is_deleted_counter_freed()
+    assert scene.pulled == [present, present]
+    assert caplog.text.count("memory is filling up") == 1
+
+
+def test_a_deleted_name_leaves_every_node_while_all_of_them_keep_counting(monkeypatch, request):
+    monkeypatch.setattr("counter_server.UPKEEP_INTERVAL_S", 0.1)
+    cluster = request.getfixturevalue("cluster")
+    done = threading.Event()
+
+    def keep_counting(node):
+        with Client(node.address) as client:
+            while not done.is_set():
+                client.post("/increment/busy")
+                client.post("/increment/churn")
+                client.delete("/count/churn")
+
+    def is_anywhere(name):
+        return any(name in str(node.app.store.delta({}).rows) for node in cluster)
+
+    for node in cluster:
+        assert node.post("/increment/secret?acks=3").ok
+    writers = [threading.Thread(target=keep_counting, args=[node]) for node in cluster]
+    for writer in writers:
+        writer.start()
+    try:
+        assert is_anywhere("secret")
+        assert cluster[0].delete("/count/secret").ok
+        wait_until(lambda: not is_anywhere("secret"))
+    finally:
+        done.set()
+        for writer in writers:
+            writer.join()
+
+
+# Expiry
+
+
+def test_an_old_window_is_freed_once_it_is_old_for_every_member():
+    scene = Scene()
+    scene.add_peer()
+    assert scene.is_old_window_freed()
+
+
+@pytest.mark.parametrize(
+    "peer",
+    [
+        {"skew_s": -90},
+        {"keep": ["@1s=500"]},
+        {"synced_at": None},
+        {"is_reachable": False, "synced_at": NOW - 90},
+    ],
+    ids=["slow clock", "long policy", "never synced", "absent"],
+)
+def test_expiry_waits_for_every_member(peer):
+    scene = Scene()
+    scene.add_peer(**peer)
+    assert not scene.is_old_window_freed()
+
+
+def test_a_node_full_of_windows_goes_on_without_the_absent(caplog):
+    scene = Scene(max_windows=2)
+    scene.add_peer(is_reachable=False, synced_at=NOW - 90)
+    assert scene.is_old_window_freed()
+    scene.upkeep.expire()
+    assert caplog.text.count("memory is filling up") == 1
+
+
+# The guarded time
+
+
+@pytest.fixture
+def clock():
+    return ManualClock()
+
+
+def test_a_jump_ahead_is_believed_only_after_an_hour(clock):
+    guarded = GuardedClock(clock)
+    clock.time = lambda: NOW + YEAR
+    assert guarded.read(peer_times=[]) == NOW
+    clock.now = JUMP_GUARD_S - 1
+    assert guarded.read(peer_times=[]) == NOW + clock.now
+    clock.now = JUMP_GUARD_S
+    assert guarded.read(peer_times=[]) == NOW + YEAR
+
+
+def test_a_jump_ahead_is_believed_at_once_if_a_peer_shows_the_same_time(clock):
+    guarded = GuardedClock(clock)
+    clock.time = lambda: NOW + YEAR
+    assert guarded.read(peer_times=[NOW + YEAR]) == NOW + YEAR
+
+
+def test_a_jump_back_is_believed_at_once(clock):
+    guarded = GuardedClock(clock)
+    clock.time = lambda: NOW - YEAR
+    assert guarded.read(peer_times=[]) == NOW - YEAR
+
+
+def test_a_clock_that_is_ahead_at_boot_is_checked_against_the_data_file(clock):
+    guarded = GuardedClock(clock)
+    guarded.resume_from(saved_at=NOW - YEAR)
+    assert guarded.read(peer_times=[]) == NOW - YEAR

@@ -1,0 +1,258 @@
+"""Pushing, retrying and merging. tests/simulation covers partitions and crashes."""
+
+import json
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from counter.cluster.rpc import HEARTBEAT, SYNC, Message, max_plausible_seq
+from counter.config import Config
+from counter.crdt.idempotency import Key
+from counter.crdt.table import MAX_SEQ, new_id
+from counter.errors import PeerError, Reason, Rejected
+from counter.model.retention import Policy
+from counter.process.threads import Runtime
+from counter_server import build_node, internal_routes
+from tests.cluster.fakes import ManualClock, new_member, new_message, serve
+from tests.helpers import (
+    DEADLINE_S,
+    HOUR,
+    NOW,
+    UNREACHABLE,
+    Client,
+    add,
+    count,
+    list_counts,
+    new_store,
+    rejected,
+    reset,
+    send,
+    wait_until,
+)
+
+PEER = new_member()
+
+
+def new_idle_node(post=None):
+    """Return a node that knows PEER, and whose worker pools never start a thread."""
+    runtime = Runtime(clock=ManualClock())
+    runtime.threads.stopping.set()
+    node = build_node(Config(advertise="h1:1"), post, runtime)
+    node.lifecycle.start(port=1)
+    node.peers.merge([PEER])
+    return node
+
+
+def new_sync(store, node):
+    """Return the message in which PEER, having this store, sends all its rows to a node."""
+    return new_message(PEER, receiver=node.peers.own.id, **store.delta({})._asdict())
+
+
+# Sending
+
+
+def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_node, monkeypatch):
+    pushes = []
+    delays = []
+    dropped_responses = 4
+
+    def drop_first_push_responses(request, body):
+        with Client(receiver.address) as client:
+            response = client.post(request.path, data=body, headers=dict(request.headers))
+        if request.path == SYNC:
+            pushes.append(body)
+            if len(pushes) <= dropped_responses:
+                return
+        request.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + response.content)
+
+    monkeypatch.setattr("urllib3.util.retry.time", SimpleNamespace(sleep=delays.append))
+    with serve(drop_first_push_responses) as proxy:
+        # The receiver cannot dial the sender, so only a push can deliver the increment.
+        slow_heartbeats = {"heartbeat_interval": 99, "peer_timeout": 999}
+        receiver = start_node(advertise=proxy, **slow_heartbeats)
+        wait_until(lambda: receiver.get("/readyz").ok)
+        sender = start_node(
+            peers=(proxy,), advertise=UNREACHABLE, retry_backoff=0.02, **slow_heartbeats
+        )
+        wait_until(lambda: sender.get("/readyz").ok)
+        sender.post("/increment")
+        wait_until(lambda: len(pushes) > dropped_responses)
+    assert len(set(pushes[: dropped_responses + 1])) == 1, "a retry must resend the same body"
+    assert delays == [delays[0], 2 * delays[0], 4 * delays[0]], "only the first retry is immediate"
+    assert delays[0] == pytest.approx(0.04, rel=0.25)
+    assert receiver.count() == 1
+
+
+def test_nodes_do_not_retry_in_step():
+    backoffs = set()
+
+    def post(session, *_arguments):
+        backoffs.add(session.get_adapter("http://").max_retries.backoff_factor)
+        raise PeerError("lost")
+
+    for _ in range(3):
+        new_idle_node(post).replicator.sync(PEER.id)
+    assert len(backoffs) == 3
+
+
+def test_failed_syncs_are_all_counted_but_logged_only_now_and_then(caplog):
+    def post(*_arguments):
+        raise PeerError("Connection refused")
+
+    node = new_idle_node(post)
+    for _ in range(3):
+        node.replicator.sync(PEER.id)
+    assert node.peers.failed_syncs == 3
+    assert caplog.text.count(f"sync failed: addr={PEER.address} error=Connection refused") == 1
+    node.runtime.clock.now += HOUR
+    node.replicator.sync(PEER.id)
+    assert caplog.text.count("sync failed") == 2
+
+
+def test_a_write_waits_for_no_more_peers_than_it_needs(monkeypatch):
+    node = new_idle_node()
+    earlier = add(node.store, "a").id
+    up_to_date = new_member("h3:1")
+    node.peers.merge([up_to_date])
+    for member in PEER, up_to_date:
+        node.peers.record_response(member.address, new_message(member), sent_at=0)
+    node.peers.record_status(new_message(up_to_date, vector=dict([earlier])), own_vector={})
+    node.gossip.announce_joined()
+    asked = []
+    monkeypatch.setattr("counter.process.threads.WorkerPool.submit", lambda _, id: asked.append(id))
+    assert node.replicator.wait_for_acks(add(node.store, "a").id, wanted=2, timeout_s=0) == 1
+    assert asked == [up_to_date.id]
+
+
+def test_concurrent_writes_all_get_their_acks(cluster):
+    acks = []
+
+    def write(node, wanted):
+        with Client(node.address) as client:
+            for _ in range(10):
+                acks.append(client.post(f"/increment?acks={wanted}").json()["acks"] >= wanted)
+
+    writers = [threading.Thread(target=write, args=[node, n]) for node in cluster for n in (2, 3)]
+    for writer in writers:
+        writer.start()
+    for writer in writers:
+        writer.join(DEADLINE_S)
+    assert acks == [True] * 60
+    wait_until(lambda: [node.count() for node in cluster] == [60] * 3)
+
+
+# Receiving
+
+
+def test_a_replayed_sync_counts_once():
+    node, source = new_idle_node(), new_store()
+    add(source, "a", 5)
+    old = new_sync(source, node)
+    add(source, "a", 2)
+    for message in old, old, new_sync(source, node), old:
+        node.replicator.handle_sync(message)
+    assert count(node.store, "a") == 7
+
+
+def test_a_replayed_heartbeat_says_nothing_about_the_clocks():
+    node = new_idle_node()
+    node.gossip.handle_heartbeat(new_message(PEER, time=NOW - HOUR))
+    assert node.peers.get(PEER.id).skew_s == 0
+
+
+def test_rows_for_another_node_are_not_merged():
+    node, source = new_idle_node(), new_store()
+    add(source, "a")
+    with rejected(Reason.WRONG_NODE):
+        node.replicator.handle_sync(new_sync(source, new_idle_node()))
+    assert node.store.vector() == {}
+
+
+@pytest.mark.parametrize("path", [HEARTBEAT, SYNC])
+@pytest.mark.parametrize("flaw", ["ahead of the writer", "near the maximum"])
+def test_an_impossible_vector_is_rejected_and_changes_nothing(path, flaw):
+    node = new_idle_node()
+    replica, seq = add(node.store, "a").id
+    vector = {replica: seq + 1} if flaw == "ahead of the writer" else {new_id(): MAX_SEQ - 1}
+    message = new_message(
+        PEER, receiver=node.peers.own.id, vector=vector, rows=[], members=[new_member("h3:1")]
+    )
+    before = node.store.vector(), node.peers.known()
+    with rejected(Reason.INVALID):
+        internal_routes(node)[path](message)
+    assert (node.store.vector(), node.peers.known()) == before
+
+
+def test_the_highest_accepted_sequence_number_leaves_room_for_more_writes():
+    node, other = new_idle_node(), new_idle_node()
+    vector = {new_id(): int(max_plausible_seq(NOW))}
+    node.replicator.handle_sync(new_message(receiver=node.peers.own.id, vector=vector, rows=[]))
+    add(node.store, "a")
+    other.runtime.clock.now += 1
+    other.replicator.handle_sync(Message.decode(new_sync(node.store, other).encode()))
+    assert count(other.store, "a") == 1
+
+
+# Fuzzing
+
+ID = "cccccccc-0000-8000"
+INVALID_VALUES = [None, -1, 2**62, 1.5, 1e400, "x" * 400, "é\n", "\ud800", [[]], "h:99999"]
+PLAUSIBLE_VALUES = [True, 0, 1, 5, 2**62 - 1, "", "a", "w@1h", "..:1", ID, [], {}, {ID: 5}]
+
+
+def vary(value):
+    """Yield copies of a JSON value, each with one part replaced."""
+    yield from INVALID_VALUES + PLAUSIBLE_VALUES
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from (value | {key: variant} for variant in vary(item))
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from ([*value[:index], variant, *value[index + 1 :]] for variant in vary(item))
+
+
+def new_store_with_every_kind_of_row():
+    store, other = new_store(), new_store()
+    for each in store, other:
+        add(each, "w@1h", 2, key=Key("digest", "request", ttl_s=60))
+    send(other, store)  # the key has counted twice, which takes an undo
+    add(store, "a")
+    reset(store, "a", 3)
+    reset(store, "a", 4)  # leaves a tombstone
+    add(store, "old@1s", now=NOW - HOUR)
+    store.collector.expire_windows(frozenset([Policy(())]), earliest=NOW, latest=NOW)
+    store.ownership.hand_off_all(ID)
+    return store
+
+
+# The normal suite tries only every `step`th variant. The heavy suite tries them all.
+@pytest.mark.parametrize("step", [13, pytest.param(1, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("path", [HEARTBEAT, SYNC])
+def test_a_fuzzed_request_is_rejected_or_can_be_passed_on(path, step, monkeypatch):
+    """A message that one node merges but its peers reject would block replication forever."""
+    monkeypatch.setattr("counter.errors.crash", pytest.fail)
+    monkeypatch.setattr("counter_server.new_id", lambda: ID)
+    if path == SYNC:
+        original = new_sync(new_store_with_every_kind_of_row(), new_idle_node())
+    else:
+        original = new_message(PEER, vector={ID: 2}, members=[new_member(keep=["@1d=9"])])
+    documents = [json.loads(line) for line in original.encode()]
+    accepted = 0
+    for variant in [each for each in vary(documents) if isinstance(each, list)][::step]:
+        node = new_idle_node()
+        add(node.store, "own", 5)
+        handle = internal_routes(node)[path]
+        try:
+            response = handle(Message.decode(json.dumps(part).encode() for part in variant))
+        except Rejected:
+            assert list_counts(node.store) == {"own": 5}
+            continue
+        accepted += 1
+        Message.decode(response.encode())
+        node.upkeep.expire()
+        peer = new_idle_node()
+        peer.replicator.handle_sync(Message.decode(new_sync(node.store, peer).encode()))
+        assert list_counts(peer.store) == list_counts(node.store)
+        assert count(peer.store, "own") == 5
+    assert accepted
