@@ -69,7 +69,8 @@ class Peer:
 
     def was_pulled_since(self, moment: float) -> bool:
         """Return whether we have everything that it had at a time on our monotonic clock."""
-        return self.pulled_at is not None and self.pulled_at >= moment
+        # With a coarse clock, a sync that shows the same time may have begun earlier.
+        return self.pulled_at is not None and self.pulled_at > moment
 
 
 class PeerView:
