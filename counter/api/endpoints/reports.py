@@ -95,11 +95,11 @@ class Reports:
                 start = "" if width is PLAIN else format_start(width, window)
                 yield f"{cell},{start},{count}\n"
 
-    # For the dashboard
+    # For the dashboard, which shows plain counters even on a node whose clock is wrong
 
     def list_kinds(self, request: Request) -> Response:
         """GET /kinds: list the widths under a prefix, each with the past windows all can show."""
-        selection = self.selector.select(request)
+        selection = self.selector.select(request, needs_clock=False)
         kinds = [kind for _, kind in _group(selection.snapshots, key=lambda counter: "")]
         return json_response({"kinds": kinds, **selection.completeness})
 
@@ -107,7 +107,7 @@ class Reports:
         """GET /segments: group the counters under a prefix by their names up to the next slash."""
         limit = request.query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
         prefix = request.query.get("prefix", "")
-        selection = self.selector.select(request)
+        selection = self.selector.select(request, needs_clock=False)
 
         def segment_of(counter: str) -> str:
             base, _, _ = counter.partition("@")
@@ -139,8 +139,7 @@ def _group(
     groups: dict[tuple[str, str], list[Snapshot]] = defaultdict(list)
     for snapshot in snapshots:
         groups[key(snapshot.counter), snapshot.width.text].append(snapshot)
-    by_name = sorted(groups)
-    largest_first = sorted(by_name, key=lambda group: len(groups[group]), reverse=True)
+    largest_first = sorted(groups, key=lambda group: (-len(groups[group]), group))
     return [(name, _describe_group(groups[name, width])) for name, width in largest_first]
 
 

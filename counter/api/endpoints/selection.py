@@ -55,7 +55,9 @@ class Selector:
     lifecycle: Lifecycle
     clock: Clock
 
-    def select(self, request: Request, start: str = "", limit: float = math.inf) -> Selection:
+    def select(
+        self, request: Request, start: str = "", limit: float = math.inf, needs_clock: bool = True
+    ) -> Selection:
         """Return the matches from the name `start` on, and at least `limit` if there are so many.
 
         Raises:
@@ -76,7 +78,7 @@ class Selector:
             matches = [snapshot for snapshot in everything if _has_width(snapshot, width)]
         else:
             matches = self.snapshots.take_page(prefixes, now, start, limit)
-        if any(snapshot.width is not PLAIN for snapshot in matches):
+        if needs_clock and any(snapshot.width is not PLAIN for snapshot in matches):
             self.lifecycle.require_clock()
         live = [snapshot for snapshot in matches if not snapshot.has_expired]
 
