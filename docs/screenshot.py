@@ -8,12 +8,14 @@ chromedriver, and looks best with the Inter font.
 import contextlib
 import random
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timedelta
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 from tests.dashboard.page import Page
 from tests.helpers import Client, run_node, start_browser, wait_until
 
+TIME_ZONE = "Europe/Berlin"
 DAYS = 60
 LAUNCH_DAYS_AGO = 11
 DAILY_MEANS = {
@@ -30,7 +32,7 @@ LIVE_S = 120
 def send_traffic(node: Client) -> None:
     """Count a site with quiet weekends and one launch, and its customers' usage."""
     noise = random.Random(1)
-    now = datetime.now(timezone.utc)
+    now = datetime.now(ZoneInfo(TIME_ZONE))
 
     def count(at: datetime, means: dict[str, float]) -> None:
         batch = {name: round(mean * noise.gauss(1, 0.1)) for name, mean in means.items()}
@@ -56,15 +58,15 @@ def send_traffic(node: Client) -> None:
 
 def main() -> None:
     with contextlib.ExitStack() as stack:
-        node = stack.enter_context(run_node(cluster="example.com"))
+        options = {"cluster": "example.com", "time_zone": TIME_ZONE}
+        node = stack.enter_context(run_node(**options))
         for _ in range(2):
-            stack.enter_context(run_node(cluster="example.com", peers=(node.address,)))
+            stack.enter_context(run_node(**options, peers=(node.address,)))
         wait_until(lambda: len(node.list_active_peers()) == 2)
         send_traffic(node)
 
         page = Page(stack.enter_context(start_browser()))
         page.set_layout(1120, "light", height=700, scale=2)
-        page.set_zone("Europe/Berlin")
         page.open(node)
         page.wait_for("#health", "3 nodes up")
         ends_at = time.monotonic() + LIVE_S

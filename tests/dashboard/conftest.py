@@ -20,7 +20,7 @@ def page(browser, tmp_path):
 
     page = Page(browser, tmp_path)
     page.set_layout(1280, "light")
-    page.set_zone("UTC")
+    page.set_zone("Pacific/Kiritimati")  # far from the nodes' zones, which alone may matter
     downloads = {"behavior": "allow", "downloadPath": str(tmp_path)}
     browser.execute_cdp_cmd("Browser.setDownloadBehavior", downloads)
     yield page

@@ -23,7 +23,7 @@ def test_page_follows_nodes_failing_one_by_one(page, start_process, axe):
     assert page.read_all("#problem") == []
 
     victim.kill()
-    page.wait_for("#problem", f"Cannot reach {victim.client.address}")
+    page.wait_for("#problem", f"This node cannot reach {victim.client.address}")
     assert page.read("#health") == "2 of 3 nodes up"
     page.click("#health")
     page.wait_for("#nodes li", "Dead")
@@ -35,7 +35,7 @@ def test_page_follows_nodes_failing_one_by_one(page, start_process, axe):
     assert page.read_all(".actions button") == []
     page.check_layouts(axe)
     page.click("#problem a", survivor.client.address)
-    page.wait_for("#problem", "Cannot reach")
+    page.wait_for("#problem", "cannot reach")
 
 
 def test_frozen_peer_does_not_look_like_a_healthy_one(page, start_process):
@@ -72,7 +72,7 @@ def test_banner_names_the_seed_that_the_node_waits_for(page, start_node):
     node = start_node(peers=(UNREACHABLE,))
     node.post("/increment/orders")
     page.open(node)
-    page.wait_for("#problem", f"waiting for {UNREACHABLE}")
+    page.wait_for("#problem", UNREACHABLE)
 
 
 def test_old_numbers_are_marked_when_only_the_report_fails(page, node, axe):
@@ -103,11 +103,11 @@ def test_requests_that_time_out_slow_down_the_polling(page, node):
         assert page.browser.execute_async_script(COUNT_RUNS) <= 2
 
 
-def test_doubted_clock_leaves_only_plain_counters_readable(page, node, monkeypatch):
+def test_wrong_clock_leaves_only_plain_counters_readable(page, node, monkeypatch):
     node.post("/increments", json={"visits@1d": 1, "orders": 5})
     page.open(node)
-    monkeypatch.setattr(node.app.clock, "is_doubted", lambda: True)
-    page.wait_for(".tile .notes", "check NTP")
+    monkeypatch.setattr("counter.cluster.readiness.is_clock_outvoted", lambda peers: True)
+    page.wait_for(".tile .notes", "clock differs")
     assert page.read_tiles() == ["orders 5", "visits –"]
 
 
@@ -116,7 +116,7 @@ def test_banner_warns_of_writes_that_were_rejected_at_a_limit(page, start_node, 
     node.post("/increment/orders")
     page.open(node)
     assert node.post("/increment/visits").status_code == 507
-    page.wait_for("#problem", "not counted: this node has used all of --max-counters")
+    page.wait_for("#problem", "is rejecting writes: this node has reached --max-counters")
     page.check_layouts(axe)
 
 
@@ -128,7 +128,7 @@ def test_banner_reports_a_failing_disk(page, start_node, tmp_path):
     page.open(node)
     folder.rename(tmp_path / "elsewhere")
     node.post("/increment/orders")
-    page.wait_for("#problem", "Cannot write the data file")
+    page.wait_for("#problem", "cannot write its data file")
     (tmp_path / "elsewhere").rename(folder)
     wait_until(lambda: not page.read_all("#problem"))
 

@@ -8,10 +8,11 @@ pytestmark = pytest.mark.heavy
 
 
 @pytest.fixture
-def site(noon, node):
+def site(noon, start_node):
     """A node with counters of several kinds, on 15 December 2026."""
+    node = start_node(keep=["requests/@1h=1"])
     today = {"views/home@1d": 7, "views/blog/a@1d": 12, "visitors@1d": 4, "visitors2@1d": 100}
-    others = {"tokens/acme@1mo": 5000, "requests/a@1h:1": 3, "default": 2, "default2": 100}
+    others = {"tokens/acme@1mo": 5000, "requests/a@1h": 3, "default": 2, "default2": 100}
     node.post("/increments", json=today | others).raise_for_status()
     node.post("/increments?at=2026-11-30", json={"views/home@1d": 30, "tokens/acme@1mo": 900})
     return node
@@ -30,7 +31,7 @@ def test_each_first_segment_has_its_own_total(page, site, axe):
     ]
     assert page.read_tiles(".when")[1:5] == [
         "default2 All time",
-        "requests/ Since 15 Dec 2026, 11:00 UTC",
+        "requests/ Since 15 Dec 2026, 11:00",
         "tokens/ December 2026, so far",
         "views/ 16 Nov – 15 Dec 2026, so far",
     ]
@@ -55,7 +56,7 @@ def test_tile_links_to_the_report_for_today(page, site):
 def test_period_applies_to_every_tile_that_has_its_history(page, site):
     page.open(site)
     page.click("#presets a", "Last month")
-    page.wait_for(".tile .notes", "There is no history for this period")
+    page.wait_for(".tile .notes", "This period is no longer available")
     assert page.read_tiles()[1:5] == ["default2 100", "requests/ –", "tokens/ 900", "views/ 30"]
 
 

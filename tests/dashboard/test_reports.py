@@ -28,8 +28,8 @@ def count(node, day, amounts):
 @pytest.fixture
 def site(node):
     """A node with daily, monthly and plain counters."""
-    count(node, days_ago(0), {"views/home@1d:400": 1, "views/blog/a@1d:400": 2})
-    count(node, days_ago(6), {"views/home@1d": 10, "views/blog/b@1d:400": 20})
+    count(node, days_ago(0), {"views/home@1d": 1, "views/blog/a@1d": 2})
+    count(node, days_ago(6), {"views/home@1d": 10, "views/blog/b@1d": 20})
     count(node, days_ago(7), {"views/home@1d": 100})
     count(node, days_ago(0), {"usage/acme@1mo": 7, "orders": 51})
     count(node, last_month(), {"usage/acme@1mo": 3000, "usage/globex@1mo": 4000})
@@ -53,7 +53,7 @@ def test_total_chart_and_list_follow_the_period(page, site, axe):
 
 
 def test_each_preset_covers_its_dates(page, node):
-    count(node, days_ago(0), {"views@1d:400": 1})
+    count(node, days_ago(0), {"views@1d": 1})
     today = days_ago(0)
     periods = {
         "Today": (today, today),
@@ -158,8 +158,8 @@ def test_csv_covers_the_filter(page, site):
     page.open(site, "prefix=views/blog/")
     assert page.download() == [
         "name,start,count",
-        f"views/blog/a@1d:400,{days_ago(0)}T00:00:00Z,2",
-        f"views/blog/b@1d:400,{days_ago(6)}T00:00:00Z,20",
+        f"views/blog/a@1d,{days_ago(0)}T00:00:00Z,2",
+        f"views/blog/b@1d,{days_ago(6)}T00:00:00Z,20",
     ]
 
 
@@ -192,20 +192,34 @@ def test_period_is_widened_to_whole_windows(page, site):
     assert page.read(".notes") == "Rounded to whole months, so this covers more than you chose."
 
 
-def test_short_retention_is_shown(page, node, axe):
-    count(node, days_ago(0), {"a/long@1d:400": 2, "a/short@1d:3": 1})
+def test_period_is_cut_to_what_every_counter_keeps(page, start_node, axe):
+    node = start_node(keep=["a/short@1d=3"])
+    count(node, days_ago(0), {"a/long@1d": 2, "a/short@1d": 1})
+    count(node, days_ago(4), {"a/long@1d": 100})
     page.open(node, "a/")
-    assert page.read(".notes").startswith("Incomplete: the history of 1 counter is shorter")
-    assert page.read_rows() == ["a/long 2", "a/short incomplete 1"]
-    page.click(".value", "1")
-    page.wait_for("#rows .notes", "Counts are kept for only 3 days")
+    oldest = f"{days_ago(3).day} {days_ago(3):%b}"
+    assert page.read(".notes").startswith(f"Counts are kept only since {oldest}")
+    assert page.read("#total") == "3"
+    page.click(".value", "2")
+    assert len(page.read_bars("#rows")) == 4
+    assert page.read_rows() == ["a/long 2", "a/short 1"]
     page.check_layouts(axe)
+    page.open(node, "a/long")
+    assert page.read("#total") == "102"
 
 
-def test_expired_period_is_not_shown_as_zero(page, node):
-    node.post("/increment/visits@1h:2")
-    page.open(node, "prefix=visits&period=2020-01-01..2020-01-02")
-    assert page.read("#message").startswith("There is no history for this period")
+@pytest.mark.parametrize(
+    "period, message",
+    [
+        ("2020-01-01..2020-01-02", "This period is no longer available. Counts are kept only"),
+        ("2999-01-01..2999-01-02", "This period has not begun."),
+    ],
+)
+def test_period_without_windows_is_not_shown_as_zero(page, node, period, message):
+    node.post("/increment/visits@1h")
+    page.open(node, f"prefix=visits&period={period}")
+    assert page.read("#message").startswith(message)
+    assert page.read_all("#total") == []
 
 
 def test_long_names_and_huge_values_are_readable(page, node, axe):

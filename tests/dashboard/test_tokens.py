@@ -68,8 +68,8 @@ def test_limited_token_sees_and_downloads_its_prefix(page, node, tmp_path, axe):
     file = tmp_path / f"shop_{today}_{today}.csv"
     assert wait_until(lambda: file.exists() and file.read_text()).splitlines() == [
         "name,start,count",
-        f"shop/a@1d:400,{today}T00:00:00Z,2",
-        f"shop/b@1d:400,{today}T00:00:00Z,1",
+        f"shop/a@1d,{today}T00:00:00Z,2",
+        f"shop/b@1d,{today}T00:00:00Z,1",
     ]
 
 
