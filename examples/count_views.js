@@ -10,7 +10,7 @@
   const path = new URLSearchParams(query).get("path");
   const escaped = `views${path}`.replace(/[%@\p{Cc}\u2028\u2029]/gu, encodeURIComponent);
   const { read } = new TextEncoder().encodeInto(escaped, new Uint8Array(256)); // the longest name
-  const name = encodeURIComponent(`${escaped.slice(0, read)}@1d:400`);
+  const name = encodeURIComponent(`${escaped.slice(0, read)}@1d`);
   if (script) script.dataset.counter = name; // for a page that also shows its count
 
   const count = () => isRobot || navigator.sendBeacon(`${server}/increment/${name}`);

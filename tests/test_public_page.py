@@ -71,9 +71,7 @@ def visit(browser, site):
     def visit(path, user_agent=PERSON, is_automated=False):
         browser.execute_cdp_cmd("Emulation.setUserAgentOverride", {"userAgent": user_agent})
         source = f"Object.defineProperty(navigator, 'webdriver', {{value: {int(is_automated)}}})"
-        added = browser.execute_cdp_cmd(
-            "Page.addScriptToEvaluateOnNewDocument", {"source": source}
-        )
+        added = browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
         browser.get(site.url + path)
         browser.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", added)
 
