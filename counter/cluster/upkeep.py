@@ -10,6 +10,7 @@ The decisions come first, as pure functions of a snapshot of the peers. Upkeep c
 """
 
 import logging
+import statistics
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -106,6 +107,8 @@ class Upkeep:
     def _expire_keys(self, now: float, peers: list[Peer]) -> None:
         fullness = self.store.usage().idempotency_keys / self.config.max_idempotency_keys
         before = self._expiry_time("idempotency keys", now, peers, fullness >= KEYS_PRESSURE)
+        if fullness >= 1:  # one slow clock must not let our peers' keys pile up here
+            before = statistics.median_low(read_clocks(now, peers)) - EXPIRY_GRACE_S
         if before is not None:
             self.store.collector.expire_keys(before)
 

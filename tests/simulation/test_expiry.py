@@ -13,7 +13,6 @@ FREED_WITHIN_S = 90  # after something has expired, on a healthy cluster
 @pytest.fixture(autouse=True)
 def short_lifetimes(network):
     network.config = replace(network.config, idempotency_window=TTL_S, keep=["@1m=1"])
-    network.encoded_fraction = 0.1
 
 
 def count_keys(network):
@@ -56,6 +55,17 @@ def test_a_dead_peer_does_not_make_the_others_run_out_of_keys(network):
         network.run(10)
 
 
+def test_keys_stay_within_the_limit_although_one_clock_is_a_day_behind(network):
+    network.config = replace(network.config, max_idempotency_keys=20)
+    writer, *_ = [network.start(f"h{number}:1", ["h1:1"]) for number in (1, 2, 3)]
+    network.run(3)
+    network.clock_errors["h3:1"] = -86_400
+    for number in range(40):
+        assert writer.request("POST /increment", key=f"order-{number}").status == 200
+        network.run(10)
+    assert max(count_keys(network)) <= 20
+
+
 def test_windows_are_kept_while_any_member_keeps_them(network):
     short = network.start("h1:1")
     network.start("h2:1", ["h1:1"], keep=["@1m=5"])
@@ -89,7 +99,7 @@ def test_a_deletion_during_a_partition_erases_only_what_its_node_had_seen(networ
 def test_an_old_data_file_does_not_bring_back_a_deleted_counter(network, disks, trio):
     trio[0].increment()
     network.run(3)
-    old_file = trio[0].copy_file()
+    old_file = trio[0].back_up()
     trio[1].request("DELETE /count/a")
     network.wait_until(lambda: count_rows(network) == [0, 0, 0], timeout_s=60, step_s=1)
     network.kill("h1:1")
