@@ -111,8 +111,9 @@ class Lifecycle:
     def become_ready(self) -> None:
         """Record that this node has joined, and tell its peers."""
         if not self._peers.has_full_copy:
-            for seed, error in self._seeds.silent().items():
-                log.warning("continuing without a seed: addr=%s error=%s", seed, error)
+            unsynced = {peer.address for peer in self._peers.known() if not peer.has_synced}
+            for address in sorted({*self._seeds.silent(), *unsynced}):
+                log.warning("continuing without a peer: addr=%s", address)
         self._upkeep.expire()  # a data file may be full of old windows
         log.info("ready: peers=%d", len(self._peers.active()))
         self._gossip.announce_joined()
@@ -154,20 +155,19 @@ class Lifecycle:
         if successors:
             self._store.ownership.hand_off_all(successors[0].id)
         self._wait_for_peers_to_catch_up()
-        self._warn_of_unconfirmed_writes()
         self._gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_catch_up(self) -> None:
-        vector = self._store.vector()
+        vector, started_at = self._store.vector(), self._clock.monotonic()
+
+        def is_done() -> bool:
+            peers = self._peers.known()
+            if not peers:  # a seed may be about to start, and have no other source
+                return bool(self._config.data) or not self._seeds.silent()
+            return readiness.is_safe_to_stop(peers, vector, started_at)
+
         self._gossip.contact_seeds()
         self._replicator.sync_now()
-        self._progress.wait_until(
-            lambda: readiness.is_safe_to_stop(self._peers.known(), vector),
-            self._config.drain_timeout,
-        )
-
-    def _warn_of_unconfirmed_writes(self) -> None:
-        estimate = self._store.ownership.estimate_unconfirmed
-        at_risk = min((estimate(peer.vector) for peer in self._peers.known()), default=0)
-        if at_risk and not self._config.data:
-            log.warning("no peer has confirmed the last increments: about %d", at_risk)
+        is_safe = not vector or self._progress.wait_until(is_done, self._config.drain_timeout)
+        if not is_safe and not self._config.data:
+            log.warning("stopping before the peers have confirmed all counts")

@@ -43,7 +43,7 @@ def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
     all the counts of a peer that has joined         no longer
     a peer with counts that it has yet to fetch      for as long as that takes
     a seed with another secret or other settings     until that changes
-    nothing from a seed, or from a former peer       until --join-timeout
+    nothing from a peer, a seed or a peer's seed     until --join-timeout
     none of these, so the cluster may be new         for one round of other nodes' seeds
     """
     if state.has_full_copy:
@@ -52,7 +52,8 @@ def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
         return Obstacle.CATCHING_UP
     if any(isinstance(error, PeerRefused) for error in state.seed_errors):
         return Obstacle.REFUSED
-    if state.seed_errors or not all(peer.has_synced for peer in state.peers):
+    awaits_peer = any(peer.member.has_silent_seeds or not peer.has_synced for peer in state.peers)
+    if state.seed_errors or awaits_peer:
         has_timed_out = state.uptime_s >= config.join_timeout
         return None if has_timed_out else Obstacle.NODE_MISSING
     could_still_be_found = state.uptime_s < config.seed_interval + HEARTBEAT_TRAVEL_S
@@ -73,10 +74,11 @@ def is_clock_outvoted(active_peers: list[Peer]) -> bool:
     return disagreeing > nodes / 2
 
 
-def is_safe_to_stop(peers: list[Peer], own_vector: Vector) -> bool:
-    """Return whether our counts are with every peer that we can reach, and with at least one."""
-    if not peers:
-        return True  # there is nobody to wait for
-    lacking = [peer for peer in peers if not covers(peer.vector, own_vector)]
-    has_a_copy = len(lacking) < len(peers)
-    return has_a_copy and not any(peer.is_reachable for peer in lacking)
+def is_safe_to_stop(peers: list[Peer], own_vector: Vector, since: float) -> bool:
+    """Return whether our counts are with every peer that we can reach, and with at least one.
+
+    That one must have been alive at the monotonic time `since`. Acks outlive a crashed peer.
+    """
+    running = [peer for peer in peers if peer.was_pulled_since(since) or peer.heard_at >= since]
+    has_a_copy = any(covers(peer.vector, own_vector) for peer in running)
+    return has_a_copy and all(covers(p.vector, own_vector) for p in peers if p.is_reachable)

@@ -62,6 +62,7 @@ class Member(NamedTuple):
     has_left: bool = False
     silent_s: float = 0.0  # the age of this entry when it was sent
     keep: KeepRules = ()
+    has_silent_seeds: bool = False  # which may have counts that it has yet to get
 
     def is_newer_than(self, other: "Member") -> bool:
         """Compare two entries of one member. At the same beat, having left is the newer fact."""

@@ -6,7 +6,6 @@ and serves the real routes. Its clocks, its threads, DNS and HTTP are replaced.
 
 import contextlib
 import json
-import sqlite3
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -16,30 +15,26 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
+import requests
 from greenlet import getcurrent
 from urllib3.exceptions import MaxRetryError, ProtocolError
 
 import counter_server
-import replication
 from counter.api.access import Tokens
 from counter.cluster import rpc
 from counter.config import Config
 from counter.crdt.table import WriteId
-from counter.disk import datafile
+from counter.disk import database
 from counter.errors import PeerError
 from counter.http.exchange import HttpRequest
 from counter.process.threads import Runtime, Threads
 from tests.helpers import count, new_write
-from tests.simulation.scheduler import Condition, Event, Lock, Process, Queue
+from tests.simulation.scheduler import Condition, Event, Process, Queue
 
 if TYPE_CHECKING:
     from tests.simulation.network import Network
 
 REQUEST_TIMEOUT_S = 3600.0  # only a request that hangs takes this long
-
-
-class Crashed(AssertionError):
-    """A node has ended its own process."""
 
 
 @dataclass(frozen=True)
@@ -71,17 +66,10 @@ class Node(Process):
         self.config = config
         self.stopping = False
 
-        with replication.new_retry_session(config) as session:
-            self._retry = session.get_adapter("http://").max_retries
-        transport = rpc.Transport(
-            heartbeat=partial(self._call, rpc.HEARTBEAT),
-            sync=partial(self._call_with_retries, rpc.SYNC),
-            sync_once=partial(self._call, rpc.SYNC),
-        )
         clock = SimpleNamespace(time=self.now, monotonic=lambda: network.now)
         runtime = Runtime(clock=clock, random=network.rng, threads=VirtualThreads(self))
         with self._as_current_process():
-            self.app = counter_server.build_node(config, transport, runtime)
+            self.app = counter_server.build_node(config, self._post, runtime)
             self.store, self.peers, self.id = self.app.store, self.app.peers, self.app.peers.own.id
             self.handlers = counter_server.internal_routes(self.app)
             with mock.patch("counter_server.CounterServer") as server_class:
@@ -89,7 +77,6 @@ class Node(Process):
             *_, self._application = server_class.call_args.args
             self.app.lifecycle.start(config.port)
             counter_server.start_threads(self.app, server)
-        self._open_file = self.app.data_file
 
     @contextlib.contextmanager
     def _as_current_process(self) -> Iterator[None]:
@@ -158,19 +145,16 @@ class Node(Process):
         with self._as_current_process():
             return self.handlers[path](message)
 
-    def _call(self, path: str, address: str, message: rpc.Message, timeout_s: float) -> rpc.Message:
-        return self.network.round_trip(self, address, path, message, timeout_s)
-
-    def _call_with_retries(self, *arguments: Any) -> rpc.Message:
-        """Make the attempts that urllib3 would make, with the node's own `Retry`."""
-        retry = self._retry
+    def _post(self, session: requests.Session, *arguments: Any) -> rpc.Message:
+        """Make the attempts that urllib3 would make, with the session's own `Retry`."""
+        retry = session.get_adapter("http://").max_retries
         while True:
             try:
-                return self._call(*arguments)
+                return self.network.round_trip(self, *arguments)
             except PeerError as error:
                 try:
                     retry = retry.increment("POST", error=ProtocolError())
-                except MaxRetryError:
+                except (MaxRetryError, ProtocolError):
                     raise error from None
             self.network.sleep(retry.get_backoff_time())
 
@@ -183,29 +167,19 @@ class Node(Process):
 
     def _shut_down(self) -> None:
         self.app.lifecycle.drain()
-        self.close_file()
+        if self.app.data_file:
+            self.app.data_file.close()
         self.alive = False
 
-    def close_file(self) -> None:
-        if file := self._open_file:
-            self._open_file = None
-            with self._as_current_process():
-                file.close()
-
-    def copy_file(self) -> Path:
-        """Return a copy of the node's data file, as a crash at this moment would leave it."""
-        path = self.network.new_path()
-        with (
-            contextlib.closing(sqlite3.connect(self.config.data)) as original,
-            contextlib.closing(sqlite3.connect(path)) as copy,
-        ):
-            original.backup(copy)
-        return path
+    def release_file(self) -> Path:
+        """Return the data file of a node that has exited or crashed, for another one to use."""
+        self.app.data_file._resources.close()  # as the system does; close() would also save
+        return Path(self.config.data)
 
     def back_up(self) -> Path:
         """Return a backup of the node's data file, as an operator would make it."""
         path = self.network.new_path()
-        datafile.back_up(self.config.data, str(path))
+        database.back_up(self.config.data, str(path))
         return path
 
 
@@ -236,11 +210,10 @@ def isolated_from_the_system(network: "Network") -> Iterator[None]:
         raise
 
     def crash(_status: int) -> None:
-        raise Crashed
+        raise AssertionError("a node has ended its own process")
 
     virtual_threading = SimpleNamespace(
-        Lock=partial(Lock, network),
-        RLock=threading.RLock,
+        Lock=threading.Lock,
         Condition=partial(Condition, network),
         Event=partial(Event, network),
     )
@@ -253,11 +226,11 @@ def isolated_from_the_system(network: "Network") -> Iterator[None]:
         "counter.process.threads.queue": SimpleNamespace(SimpleQueue=partial(Queue, network)),
         "counter.process.threads.time": virtual_time,
         "counter.process.threads.POLL_S": max(0.1, network.min_pause_s / 20),
+        "counter.disk.datafile.threading": virtual_threading,
         "counter.disk.datafile.time": virtual_time,
         "counter.process.system.resolve": network.resolve,
         "counter.process.system.local_host_towards": lambda _: current_node().address.split(":")[0],
         "secrets.token_hex": lambda size: network.rng.randbytes(size).hex(),
-        "urllib3.util.retry.random": network.rng,
         # Workers log exceptions and carry on, but here an exception should fail the test.
         "counter.process.threads.log.exception": reraise,
         "counter.errors.os": SimpleNamespace(_exit=crash),

@@ -60,7 +60,7 @@ class Service:
     def stop_node(self, node: Node) -> Path:
         self.network.shut_down(node.address)
         self._update_balancer()
-        return node.copy_file()
+        return node.release_file()
 
     def lose_machine(self) -> None:
         self.network.kill(self.network.alive()[0].address)
