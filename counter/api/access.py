@@ -10,6 +10,7 @@ Without --token-file, anyone who can connect may do anything. With it, only what
 
 import hashlib
 import re
+import socket
 from collections import defaultdict
 from dataclasses import dataclass
 from functools import lru_cache
@@ -21,7 +22,13 @@ from counter.model.names import PLAIN, Name, parse_width
 from counter.process.addresses import is_loopback, parse_ip, split_address
 
 EVERYONE = "-"
-HOST = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]+))(?::[0-9]*)?", re.ASCII)
+COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")  # a prefix may be #tag or c#/
+
+HOST = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]*?)\.?)(?::[0-9]*)?", re.ASCII)
+# The names that no attacker can register: RFC 6761's, and those in the usual /etc/hosts.
+LOCAL_NAME = re.compile(r"(.*\.|ip6-)?localhost|localhost[46]?(\.localdomain[46]?)?|ip6-loopback")
+ALLOWED_HEADERS = "Authorization, Content-Type, Idempotency-Key, Idempotency-TTL, Idempotency-Time"
+MAX_ORIGIN = 300  # characters; a proxy takes a response with huge headers for a failed node
 
 
 @dataclass(frozen=True)
@@ -41,7 +48,7 @@ class Grant:
     def refusal(self, action: str) -> Rejected:
         """Return the error for an action that is not allowed: 401 without a token, or else 403."""
         if self.is_anonymous:
-            return _unauthorized(f"you need a token to {action}")
+            return Rejected(Reason.TOKEN_MISSING, f"to {action}, send Authorization: Bearer TOKEN")
         return Rejected(Reason.NOT_ALLOWED, f"this token may not {action}")
 
     def may_read(self, name: Name) -> bool:
@@ -84,11 +91,6 @@ class Grant:
 UNRESTRICTED = Grant(read=("",), write=("",))
 
 
-def _unauthorized(detail: str) -> Rejected:
-    detail += "; send it as Authorization: Bearer TOKEN"
-    return Rejected(Reason.TOKEN_MISSING, detail)
-
-
 def _hash(token: str) -> bytes:
     return hashlib.sha256(token.encode()).digest()  # the time of a lookup then reveals nothing
 
@@ -107,20 +109,19 @@ class Tokens:
         if self._path is None:
             return
         try:
-            text = Path(self._path).read_text("utf-8")
+            text = Path(self._path).read_text("utf-8-sig")
         except (OSError, UnicodeError) as error:
             raise ConfigError(f"cannot read --token-file: {error}") from None
         lines: dict[str, list[tuple[str, str]]] = defaultdict(list)
         for number, line in enumerate(text.splitlines(), 1):
-            if words := re.sub(r"(^|\s)#.*", "", line).split():
+            if words := COMMENT.sub("", line).split():
                 try:
                     permission, token, prefix = _parse_line(words)
-                except ValueError:
-                    expected = "read|write TOKEN [PREFIX], or count TOKEN PREFIX[@WIDTH]"
-                    raise ConfigError(f"--token-file, line {number}: expected {expected}") from None
+                except ValueError as error:
+                    raise ConfigError(f"--token-file, line {number}: {error}") from None
                 lines[token].append((permission, prefix))
         if not lines:
-            raise ConfigError("--token-file is empty")
+            raise ConfigError("--token-file has no tokens; write lines such as: read TOKEN")
         public = lines.pop(EVERYONE, [])
         self._grants = {_hash(token): _combine(own + public) for token, own in lines.items()}
         self._public = _combine(public, is_anonymous=True)
@@ -134,15 +135,18 @@ class Tokens:
         scheme, _, token = authorization.partition(" ")
         grant = self._grants.get(_hash(token.strip()))
         if grant is None or scheme.lower() != "bearer":
-            raise _unauthorized("this token is not valid")
+            raise Rejected(Reason.TOKEN_MISSING, "send a valid Authorization: Bearer TOKEN")
         return grant
 
 
 def _parse_line(words: list[str]) -> tuple[str, str, str]:
+    """Return a line's permission, token and prefix. Raises ValueError."""
+    if len(words) not in (2, 3) or words[0] not in ("read", "write", "count"):
+        raise ValueError("expected read, write or count, then TOKEN and an optional PREFIX")
     permission, token, prefix = words if len(words) == 3 else (*words, "")
-    if permission not in ("read", "write", "count") or ("@" in prefix and permission != "count"):
-        raise ValueError
     if "@" in prefix:
+        if permission != "count":
+            raise ValueError(f"a {permission} prefix covers all windows, so it has no @")
         parse_width(prefix.partition("@")[2])
     return permission, token, prefix
 
@@ -165,7 +169,7 @@ def _parse_host(host: str) -> str | None:
     if not (match := HOST.fullmatch(host)):
         raise Invalid("malformed Host header")
     name = match[1] or match[2]
-    return None if name.endswith(".localhost") or parse_ip(name) else name
+    return None if LOCAL_NAME.fullmatch(name) or parse_ip(name) else name
 
 
 class BrowserPolicy:
@@ -173,7 +177,7 @@ class BrowserPolicy:
 
     def __init__(self, config: Config) -> None:
         self._origins = {origin.rstrip("/") for origin in config.cors_origin}
-        self._hosts = {"localhost", *config.allow_host}
+        self._hosts = {socket.gethostname().lower(), *config.allow_host}
         if config.advertise:
             self._hosts.add(split_address(config.advertise)[0].lower())
         if not config.allow_host and not is_loopback(config.host):
@@ -195,22 +199,22 @@ class BrowserPolicy:
         if not is_same_origin:
             raise Rejected(Reason.FOREIGN_PAGE, f"start the node with --cors-origin {origin}")
 
-    def cors_headers(self, method: str, origin: str) -> dict[str, str]:
+    def cors_headers(self, origin: str) -> dict[str, str]:
         """Return the headers that let a page from an allowed origin see a response."""
         if not self._allows(origin):
             return {}
         headers = {
             "Access-Control-Allow-Origin": origin,
+            "Access-Control-Allow-Methods": "GET, POST, DELETE",
+            "Access-Control-Allow-Headers": ALLOWED_HEADERS,
+            "Access-Control-Max-Age": "7200",
             "Access-Control-Expose-Headers": "Retry-After, Idempotent-Replayed",
             "Vary": "Origin",
         }
-        if method == "OPTIONS":
-            allowed = "Authorization, Content-Type, Idempotency-Key, Idempotency-TTL"
-            allowed += ", Idempotency-Time"
-            headers["Access-Control-Allow-Headers"] = allowed
-            headers["Access-Control-Allow-Methods"] = "GET, POST, DELETE"
-            headers["Access-Control-Max-Age"] = "7200"
+        if origin.lower() in self._origins:  # sendBeacon() needs this, even without cookies
+            headers["Access-Control-Allow-Credentials"] = "true"
         return headers
 
     def _allows(self, origin: str) -> bool:
-        return origin.lower() in self._origins or "*" in self._origins
+        is_any_allowed = "*" in self._origins and len(origin) <= MAX_ORIGIN
+        return is_any_allowed or origin.lower() in self._origins
