@@ -108,16 +108,25 @@ class ReadBarrier:
         if "after" in query or fresh != "false":
             request.grant.require(not request.grant.is_anonymous, "wait for other nodes")
         if "after" in query:
-            for write_id in [_parse_id(text) for text in query["after"].split(",")]:
-                self._wait_for_write(write_id, deadline)
+            self._wait_for_writes(query["after"], deadline)
         if fresh != "false":
             return {"nodes": self._pull(deadline, skip_dead=fresh == "active")}
         return {"joining": True} if self.lifecycle.is_joining() else {}
 
-    def _wait_for_write(self, write_id: WriteId, deadline: float) -> None:
-        timeout_s = deadline - self.clock.monotonic()
-        if not self.progress.wait_until(lambda: write_id.is_in(self.own_vector()), timeout_s):
-            raise Rejected(Reason.NOT_ARRIVED, f"increment {write_id} has not arrived in time")
+    def _wait_for_writes(self, text: str, deadline: float) -> None:
+        parts = text.split(",")
+        ids = [write_id for part in parts if (write_id := WriteId.parse(part))]
+        if len(ids) < len(parts):
+            raise Invalid("after must be the ids of increments, separated by commas")
+
+        def find_missing() -> list[WriteId]:
+            return [write_id for write_id in ids if not write_id.is_in(self.own_vector())]
+
+        lifecycle, timeout_s = self.lifecycle, deadline - self.clock.monotonic()
+        self.progress.wait_until(lambda: lifecycle.is_stopping or not find_missing(), timeout_s)
+        if missing := find_missing():
+            reason = Reason.STOPPING if lifecycle.is_stopping else Reason.NOT_ARRIVED
+            raise Rejected(reason, f"increment {missing[0]} has not arrived in time")
 
     def _pull(self, deadline: float, *, skip_dead: bool) -> int:
         """Fetch what the peers have, and return how many nodes that covers."""
@@ -135,10 +144,3 @@ class ReadBarrier:
             detail = f"{len(late)} of {len(peers)} peers did not respond in time: {addresses}"
             raise Rejected(Reason.PEERS_LATE, detail)
         return 1 + len(peers)
-
-
-def _parse_id(text: str) -> WriteId:
-    write_id = WriteId.parse(text)
-    if write_id is None:
-        raise Invalid("after must be the ids of increments, separated by commas")
-    return write_id

@@ -46,16 +46,16 @@ class Bulk:
         rows = parse_json(request.http.body)
         if not isinstance(rows, list) or not 0 < len(rows) <= MAX_BATCH:
             raise Invalid(f"the body must be a JSON array of 1 to {MAX_BATCH} rows")
-        request.grant.require(bool(request.grant.write), "change counters")
         is_reset = request.query.choice("mode", "add", "set") == "set"
         is_dry_run = request.query.flag("dry_run")
         concern = self.confirmations.parse(request.query)
         now = self.parser.wait_until_writable(needs_counts=is_reset, needs_clock=True)
 
-        entries, rejections = self._parse_rows(rows, request.grant, now, is_reset=is_reset)
+        names, entries, rejections = self._parse_rows(rows, request.grant, now, is_reset=is_reset)
         write = Write(list(entries.values()), now)
         if entries and "idempotency-key" in request.http.headers:
-            name, ttl_s = write.entries[0].name, self.parser.default_ttl_s
+            # A retry must find the key even if the time has made the first row valid since.
+            name, ttl_s = names[0], self.parser.default_ttl_s
             write.key = parse_key(request, name, [is_reset, rows], now=now, default_ttl_s=ttl_s)
 
         row_numbers = list(entries)
@@ -74,21 +74,22 @@ class Bulk:
 
     def _parse_rows(
         self, rows: list[object], grant: Grant, now: float, *, is_reset: bool
-    ) -> tuple[dict[int, Entry], dict[int, Rejected]]:
-        """Return the valid rows as entries, and the reasons for the others, each by row number."""
-        entries, rejections = {}, {}
+    ) -> tuple[list[Name], dict[int, Entry], dict[int, Rejected]]:
+        """Return the permitted names, and by row number the valid entries and the rejections."""
+        names, entries, rejections = [], {}, {}
         for number, row in enumerate(rows):
             try:
                 name, at, amount = self._parse_row(row)
                 if not grant.may_write(name):
                     raise grant.refusal(f"change {name.text}")
+                names.append(name)
                 entry = self.parser.new_entry(name, amount, at, now)
                 if is_reset and at:
                     self._require_whole_window(entry, at)
                 entries[number] = entry
             except Rejected as rejection:
                 rejections[number] = rejection
-        return entries, rejections
+        return names, entries, rejections
 
     def _parse_row(self, row: object) -> tuple[Name, Span | None, int]:
         match row:

@@ -63,13 +63,14 @@ class Selector:
         Raises:
             Rejected: The query is invalid, or a counter may have lost a window of the period.
         """
+        request.grant.require(bool(request.grant.read), "read counters")
         query = request.query
         period = Period.parse(query, self.calendar)
         width = _parse_width(query["window"]) if "window" in query else None
         if period and width is PLAIN:
             raise Invalid("a period matches only counters with windows")
         completeness = self.barrier.wait(request)
-        prefixes = request.grant.readable_under(query.get("prefix", ""))
+        prefixes = request.grant.readable_under(_parse_prefix(query.get("prefix", "")))
         now = self.clock.time()
 
         if width or period:  # the counters outside the page matter too
@@ -121,13 +122,19 @@ def only_width(snapshots: list[Snapshot]) -> Width:
     """Return the width that some counters have in common, or raise Invalid."""
     widths = sorted({snapshot.width.text for snapshot in snapshots})
     if len(widths) > 1:
-        raise Invalid(f"several kinds of counter match; add window={' or '.join(widths)}")
+        raise Invalid(f"several kinds of counter match; add window={' or window='.join(widths)}")
     return snapshots[0].width
 
 
 def _has_width(snapshot: Snapshot, width: Width | None) -> bool:
     """Return whether a counter has a width or, if none is given, whether it has windows."""
     return snapshot.width == width if width else snapshot.width is not PLAIN
+
+
+def _parse_prefix(text: str) -> str:
+    """Spell a prefix as counters are listed: views@24h becomes views@1d."""
+    base, _, suffix = text.partition("@")
+    return f"{base}@{parse_width(suffix).text}" if WIDTH.match(suffix) else text
 
 
 def _parse_width(text: str) -> Width:

@@ -1,6 +1,6 @@
 """The handlers that describe the node itself: its peers, its health and its time."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from counter import __version__
@@ -73,7 +73,7 @@ class Status:
         return json_response({"id": request.id, "state": "left"})
 
     def _describe_self(self) -> dict[str, object]:
-        own, warnings = self.peers.own, self.monitor.limit_warnings()
+        own = self.peers.own
         return {
             "id": own.id,
             "address": own.address,
@@ -82,8 +82,7 @@ class Status:
             "cluster": self.config.cluster,
             "time_zone": self.config.time_zone,
             "data": self.data_file.status() if self.data_file else None,
-            "limit_warnings": [{"option": key, "detail": warnings[key]} for key in warnings],
-            "problems": list(self._find_problems(warnings)),
+            "problems": list(self._find_problems()),
         }
 
     def _describe_peer(self, peer: Peer) -> dict[str, object]:
@@ -99,7 +98,7 @@ class Status:
             "skew_s": round(peer.skew_s, 3),
         }
 
-    def _find_problems(self, limit_warnings: Mapping[str, str]) -> Iterator[str]:
+    def _find_problems(self) -> Iterator[str]:
         """Yield what an operator should look into, in words that follow the node's address."""
         try:
             self.lifecycle.require_ready()
@@ -112,7 +111,7 @@ class Status:
                 yield f"runs {__version__}, but {peer.member.address} runs {peer.member.version}"
         if self.data_file and self.data_file.error:
             yield f"cannot write its data file: {self.data_file.error}"
-        for detail in limit_warnings.values():
+        for detail in self.monitor.limit_warnings().values():
             yield f"is rejecting writes: {detail}"
 
 
