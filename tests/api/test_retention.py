@@ -1,79 +1,129 @@
-"""Reports after a counter's KEEP has been raised."""
+"""--keep: a window that is no longer kept is an error on every route, and never reads as 0."""
 
 import pytest
 
-from counter.crdt.containers import Interval
-from counter.crdt.windows import DAY_S
-from counter.reports.totals import Period, Report, describe_series
-from counter.store import CounterStore
-from counter.store.writes import WriteOptions
-from tests.helpers import send_changes, stored, wait_until
+from tests.helpers import get_problem, run_node, wait_until
+
+# Each reads 7 October 2026, which is 100 days before the `clock` fixture's date.
+READS_OF_THE_OLD_DAY = [
+    f"{route}{period}"
+    for route in (
+        "/count/views/old@1d?",
+        "/count/views/never-written@1d?",
+        "/counts?",
+        "/counts?order=value&",
+        "/counts?format=csv&",
+        "/counts?prefix=views/old&",
+        "/counts?start=zzz&",
+        "/sum?",
+        "/sum?prefix=views/old&",
+        "/sum?prefix=views/old&window=1d&",
+    )
+    for period in ("at=2026-10-07", "last=101", "from=2026-10", "from=2026-10&to=2026-11")
+]
 
 
-def on_day(day):
-    return day * DAY_S + 3600
+def wait_until_ready(node):
+    wait_until(lambda: node.get("/readyz").ok)
+    return node
+
+
+def assert_old_day_is_an_error(node, since):
+    for path in READS_OF_THE_OLD_DAY:
+        response = node.get(path)
+        assert response.status_code == 400, (path, response.text)
+        assert get_problem(response) == (400, "window-expired"), path
+        assert response.json()["since"] == f"{since}T00:00:00Z", path
 
 
 @pytest.fixture
-def store():
-    """700 views on day 100 that are kept for 60 days, and 3 on day 150 that are kept for 400."""
-    store = CounterStore()
-    store.increment("views@1d:60", 700, on_day(100))
-    store.increment("views@1d:400", 3, on_day(150))
-    return store
+def data(clock, tmp_path):
+    """A data file with 700 views of a page on the old day, and 3 of another page today."""
+    path = str(tmp_path / "data")
+    with run_node(data=path) as node:
+        assert node.post("/increment/views/old@1d?at=2026-10-07&amount=700").ok
+        assert node.post("/increment/views/new@1d?amount=3").ok
+    return path
 
 
-def read(store, day, period):
-    """Return a period's total and whether it is incomplete, which all reads must agree on."""
-    now = on_day(day)
-    store.expiry.run(Interval(until=now), store.vector())
-    report = Report(store.copy_counters(), None, period, now)
-    single = describe_series(store.copy_series("views@1d"), period, now)
-    assert single["total"] == report.sum()["total"]
-    assert single.get("incomplete", 0) == report.count_incomplete()
-    return single["total"], "incomplete" in single
+@pytest.fixture
+def expired_data(data):
+    """The same file, after a node that keeps 30 days has deleted the old one."""
+    with run_node(data=data, keep=["@1d=30"]) as node:
+        wait_until_ready(node)
+    return data
 
 
-def test_a_period_is_incomplete_while_it_includes_an_expired_window(store):
-    assert read(store, 155, Period(last=60)) == (703, False)
-    assert read(store, 170, Period(last=90)) == (3, True)
-    assert read(store, 170, Period(last=70)) == (3, False)
+def test_a_window_that_is_kept_can_be_read_on_every_route(data, start_node):
+    node = wait_until_ready(start_node(data=data))
+    for path in READS_OF_THE_OLD_DAY:
+        assert node.get(path).ok, path
+    assert node.get("/sum?last=101").json()["total"] == 703
 
 
-def test_a_period_is_incomplete_if_windows_expired_before_the_raise():
-    store = CounterStore()
-    for day in range(100, 200):
-        store.increment("views@1d:60", 1, on_day(day))
-        store.expiry.run(Interval(until=on_day(day)), store.vector())
-    store.increment("views@1d:400", 1, on_day(199))
-    assert read(store, 199, Period(last=90)) == (62, True)
+def test_a_window_beyond_the_retention_is_an_error(data, start_node):
+    node = wait_until_ready(start_node(data=data, keep=["@1d=30"]))
+    assert_old_day_is_an_error(node, since="2026-12-16")
+    assert node.get("/sum?last=31").json()["total"] == 3
 
 
-def test_a_node_that_joins_later_knows_what_is_incomplete(store):
-    read(store, 170, Period(last=90))
-    newcomer = CounterStore()
-    send_changes(store, newcomer)
-    assert read(newcomer, 170, Period(last=90)) == (3, True)
+def test_a_deleted_window_stays_an_error_when_the_retention_is_raised(expired_data, start_node):
+    node = wait_until_ready(start_node(data=expired_data))
+    assert_old_day_is_an_error(node, since="2026-10-08")
+    assert node.get("/sum?last=100").json()["total"] == 3
 
 
-def test_an_export_without_a_period_is_incomplete_once_a_window_has_expired(store):
-    for day, incomplete in [(160, 0), (161, 1)]:
-        report = Report(store.copy_counters(), None, None, on_day(day))
-        assert report.count_incomplete() == incomplete
+def test_a_node_that_joins_later_knows_what_was_deleted(expired_data, start_node):
+    seed = wait_until_ready(start_node(data=expired_data))
+    newcomer = wait_until_ready(start_node(peers=(seed.address,)))
+    assert_old_day_is_an_error(newcomer, since="2026-10-08")
 
 
-def test_an_expired_window_is_removed_when_the_longer_keep_would_end(store):
-    assert read(store, 501, Period(last=401)) == (3, False)
-    assert stored(store) == {"views@1d:400/150": 3}
+def test_a_deleted_window_cannot_be_written(expired_data, start_node):
+    node = wait_until_ready(start_node(data=expired_data))
+    for path in ("/increment/views/old@1d", "/reset/views/old@1d"):
+        assert get_problem(node.post(f"{path}?at=2026-10-07")) == (400, "window-expired")
+    assert node.post("/increment/views/old@1d?at=2026-10-08").ok
 
 
-def test_setting_a_window_extends_it(store):
-    store.resets.reset("views@1d", 700, on_day(150), options=WriteOptions(at=on_day(100)))
-    assert read(store, 170, Period(last=90)) == (703, False)
+def test_an_expired_window_is_not_read_while_it_awaits_deletion(clock, start_node):
+    """Nodes delete it at different times, and one whose clock has jumped only after an hour."""
+    node = start_node(keep=["@1d=30"])
+    clock.set("2026-10-07T08:00:00+00:00")
+    node.post("/increment/views/old@1d?amount=700")
+    clock.set("2027-01-15T08:00:00+00:00")
+    assert_old_day_is_an_error(node, since="2026-12-16")
+    assert node.get("/counts").json()["counts"] == {}
+    assert node.get("/counts?format=csv").text == "name,start,count\n"
 
 
-def test_raising_keep_logs_a_warning(node, caplog):
-    node.post("/increment/views@1d:60")
-    node.post("/increment/views@1d:400")
-    wait_until(lambda: "KEEP was raised" in caplog.text)
-    assert "counters=1 example=views@1d" in caplog.text
+def test_a_report_reaches_back_only_as_far_as_all_of_its_counters(clock, start_node):
+    node = start_node(keep=["@1d=7", "billing/@1d=800"])
+    node.post("/increment/billing/acme@1d?at=2025-01-01&amount=5")
+    node.post("/increment/views@1d")
+    assert node.get("/sum?prefix=billing/&last=801").json()["total"] == 5
+    assert node.get("/sum?last=8").json()["total"] == 1
+    assert get_problem(node.get("/sum?last=9")) == (400, "window-expired")
+
+
+@pytest.mark.parametrize(
+    "name, windows", [("a@1h", 169), ("a@1d", 401), ("a@1mo", 37), ("limits:a@1d", 2)]
+)
+def test_last_all_reads_every_window_that_is_kept(clock, node, name, windows):
+    node.post(f"/increment/{name}")
+    for path in (f"/count/{name}", "/sum"):
+        body = node.get(f"{path}?last=all").json()
+        assert (len(body["windows"]), body["total"]) == (windows, 1)
+        assert node.get(f"{path}?last={windows + 1}").json()["since"] == body["windows"][0][0]
+
+
+def test_last_all_begins_after_the_deleted_windows(expired_data, start_node):
+    node = wait_until_ready(start_node(data=expired_data))
+    for path in ("/count/views/new@1d", "/sum"):
+        assert node.get(f"{path}?last=all").json()["windows"][0][0] == "2026-10-08T00:00:00Z"
+    assert node.get("/counts?last=all").json()["counts"] == {"views/new@1d": 3}
+
+
+@pytest.mark.parametrize("path", ["/count/views@1d:400", "/sum?prefix=views@1d:400"])
+def test_a_name_with_a_retention_is_told_about_the_option(node, path):
+    assert "--keep [PREFIX]@1d=N" in node.get(path).json()["detail"]

@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from tests.helpers import PUBLIC_ROUTES, get_problem, write_private
+from tests.api.callers import bearer
+from tests.helpers import PUBLIC_ROUTES, get_problem
 
 TOKENS = """
 write owner
@@ -13,19 +14,20 @@ read  acme  usage/acme/
 read  acme  usage/acme/api
 write acme  jobs/
 count page  clicks/
-count -     views/@1d:400
+count -     views/@1d
 count -     likes/
 read  -     views/
 """
-OWNER, ACME, PAGE = ({"Authorization": f"Bearer {token}"} for token in ("owner", "acme", "page"))
+OWNER, ACME, PAGE = map(bearer, ("owner", "acme", "page"))
 SECRET_VALUE = 987_654_321_987
 COUNTS = {
     "billing": SECRET_VALUE,
-    "billing@1d:400": SECRET_VALUE,
+    "billing@1d": SECRET_VALUE,
     "jobs/done": 1,
     "usage/acme/api": 3,
     "usage/acme/disk": 2,
 }
+BODIES = {"/increments": {"billing": 1}, "/bulk": [["billing", None, 1]]}
 QUERIES = [
     "",
     "count=billing",
@@ -38,15 +40,8 @@ QUERIES = [
 
 
 @pytest.fixture
-def start_guarded(start_node, tmp_path):
-    """A factory for nodes with TOKENS."""
-    token_file = write_private(tmp_path / "tokens", TOKENS)
-    return lambda **options: start_node(token_file=token_file, **options)
-
-
-@pytest.fixture
-def node(start_guarded):
-    node = start_guarded()
+def node(start_with_tokens):
+    node = start_with_tokens(TOKENS)
     node.post("/increments", json=COUNTS, headers=OWNER)
     return node
 
@@ -59,12 +54,16 @@ def list_counts(node, query="", headers=OWNER):
 def test_no_route_reveals_or_changes_a_counter_outside_the_prefix(node, headers):
     """This walks the route table, so it also covers routes that are added later."""
     for route in PUBLIC_ROUTES:
-        target = f"{route.path}/billing" if "NAME" in route.pattern else route.path
-        body = {"billing": 1} if route.path == "/increments" else None
-        for query in QUERIES:
-            text = node.request(route.method, f"{target}?{query}", json=body, headers=headers).text
-            assert "billing" not in text, (route.pattern, query)
-            assert str(SECRET_VALUE)[:9] not in text, (route.pattern, query)
+        body = BODIES.get(route.path)
+        for name in ("/billing", "/billing@1d"):
+            target = route.path.replace("[/NAME]", name)
+            for query in QUERIES:
+                response = node.request(
+                    route.method, f"{target}?{query}", json=body, headers=headers
+                )
+                assert str(SECRET_VALUE)[:9] not in response.text, (target, query)
+                if "billing" not in f"{target} {query} {body}":  # an error may quote the request
+                    assert "billing" not in response.text, (target, query)
     assert list_counts(node) == COUNTS
 
 
@@ -87,18 +86,34 @@ def test_listing_is_narrowed_to_what_the_token_may_read(node, query, names):
     assert list(list_counts(node, query, ACME)) == names
 
 
+@pytest.mark.parametrize("path", ["/counts", "/counts?format=csv", "/sum", "/kinds", "/segments"])
+def test_token_that_may_read_nothing_gets_an_error_rather_than_an_empty_report(
+    start_with_tokens, path
+):
+    node = start_with_tokens("count page clicks/")
+    assert get_problem(node.get(path, headers=PAGE)) == (403, "not-allowed")
+
+
+def test_anonymous_write_permission_includes_batches(start_with_tokens):
+    node = start_with_tokens("write - public/")
+    assert node.post("/increments", json={"public/a": 1}).ok
+    assert node.post("/bulk", json=[["public/a", None, 1]]).ok
+    assert node.post("/increments", json={"private": 1}).status_code == 401
+    assert node.count("public/a") == 2
+
+
 def test_token_can_list_its_permissions(node):
     assert node.get("/permissions", headers=ACME).json() == {
-        "read": ["jobs/", "usage/acme/", "views/"],
+        "read": ["jobs/", "usage/acme/", "usage/acme/api", "views/"],
         "write": ["jobs/"],
-        "count": ["views/@1d:400", "likes/"],
+        "count": ["likes/", "views/@1d"],
     }
 
 
-@pytest.mark.parametrize("window", ["1d:400", "1d", "24h"])
-def test_anyone_can_count_with_the_lines_retention(node, window):
+@pytest.mark.parametrize("window", ["1d", "24h"])
+def test_anyone_can_count_with_the_lines_width(node, window):
     assert node.post(f"/increment/views/home@{window}").json()["count"] == 1
-    assert list(list_counts(node, "prefix=views/")) == ["views/home@1d:400"]
+    assert list(list_counts(node, "prefix=views/")) == ["views/home@1d"]
 
 
 def test_count_token_can_add_one_but_not_read(node):
@@ -111,13 +126,11 @@ def test_count_token_can_add_one_but_not_read(node):
     "path, body, key",
     [
         ("/increment/likes/a?amount=1", None, None),
-        ("/increment/likes/a?unknown=1", None, None),
         ("/increment/likes/a", "amount=5", None),
         ("/increment/likes/a", None, "key"),
         ("/increment/likes/a@1d", None, None),
         ("/increment/views/a", None, None),
-        ("/increment/views/a@1h:400", None, None),
-        ("/increment/views/a@1d:1000", None, None),
+        ("/increment/views/a@1h", None, None),
         ("/increments", '{"likes/a": 1}', None),
         ("/reset/likes/a", None, None),
     ],
@@ -144,8 +157,8 @@ def test_invalid_token_does_not_get_the_public_permissions(node, authorization):
 
 
 @pytest.mark.parametrize("limit", ["max_counters", "max_windows"])
-def test_flood_leaves_half_of_a_limit_to_the_owner(start_guarded, limit):
-    node = start_guarded(**{limit: 4})
+def test_flood_leaves_half_of_a_limit_to_the_owner(start_with_tokens, limit):
+    node = start_with_tokens(TOKENS, **{limit: 4})
     statuses = [node.post(f"/increment/views/{page}@1d").status_code for page in "abca"]
     assert statuses == [200, 200, 507, 200]
     assert node.post("/increments", json={"a@1d": 1, "b@1d": 1}, headers=OWNER).ok
@@ -157,33 +170,33 @@ def count_as_owner(node, name, days_ago):
 
 
 @pytest.mark.parametrize("limit", ["max_counters", "max_windows"])
-def test_flood_does_not_stop_an_existing_page_from_starting_a_day(start_guarded, limit):
-    node = start_guarded(**{limit: 10})
-    count_as_owner(node, "views/home@1d:400", days_ago=2)
+def test_flood_does_not_stop_an_existing_page_from_starting_a_day(start_with_tokens, limit):
+    node = start_with_tokens(TOKENS, **{limit: 10})
+    count_as_owner(node, "views/home@1d", days_ago=2)
     statuses = [node.post(f"/increment/views/spam-{n}@1d").status_code for n in range(6)]
     assert statuses == [200] * 4 + [507] * 2
     assert node.post("/increment/views/home@1d").json()["count"] == 1
 
 
-def test_flood_gets_no_new_share_on_the_next_day(start_guarded):
-    node = start_guarded(max_counters=4)
+def test_flood_gets_no_new_share_on_the_next_day(start_with_tokens):
+    node = start_with_tokens(TOKENS, max_counters=4)
     for page in "ab":
-        count_as_owner(node, f"views/{page}@1d:400", days_ago=2)
+        count_as_owner(node, f"views/{page}@1d", days_ago=2)
     assert get_problem(node.post("/increment/views/c@1d")) == (507, "counters-full")
     assert node.delete("/count/views/a@1d", headers=OWNER).ok
     assert node.post("/increment/views/c@1d").ok
 
 
-def test_existing_pages_leave_the_last_windows_to_the_owner(start_guarded):
-    node = start_guarded(max_windows=10)
+def test_existing_pages_leave_the_last_windows_to_the_owner(start_with_tokens):
+    node = start_with_tokens(TOKENS, max_windows=10)
     for page in range(9):
-        count_as_owner(node, f"views/{page}@1d:400", days_ago=2)
+        count_as_owner(node, f"views/{page}@1d", days_ago=2)
     assert get_problem(node.post("/increment/views/0@1d")) == (507, "windows-full")
     assert node.post("/increment/billing@1d", headers=OWNER).ok
 
 
-def test_anonymous_watchers_get_half_of_the_streams(start_guarded):
-    node = start_guarded(max_connections=9)
+def test_anonymous_watchers_get_half_of_the_streams(start_with_tokens):
+    node = start_with_tokens(TOKENS, max_connections=9)
     with contextlib.ExitStack() as streams:
 
         def watch(headers):

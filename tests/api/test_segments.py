@@ -1,6 +1,4 @@
-"""GET /segments."""
-
-from tests.helpers import write_private
+"""GET /segments and GET /kinds."""
 
 
 def count(node, *names):
@@ -11,13 +9,23 @@ def list_names(node, query=""):
     return [segment["name"] for segment in node.get(f"/segments?{query}").json()["segments"]]
 
 
+def test_kinds_lists_the_widths_under_a_prefix(start_node):
+    node = start_node(keep=["v/b@1d=7"])
+    count(node, "v/a@1d", "v/b@24h", "v/a@1mo", "v/plain", "other@1h")
+    assert node.get("/kinds?prefix=v/").json()["kinds"] == [
+        {"window": "1d", "counters": 2, "keep": 7},
+        {"window": "1mo", "counters": 1, "keep": 36},
+        {"window": "none", "counters": 1, "keep": 0},
+    ]
+
+
 def test_counters_are_grouped_by_first_segment_and_kind(node):
-    count(node, "views/a@1d:400", "views/b/c@24h:7", "views/total", "views@1h:2", "orders")
+    count(node, "views/a@1d", "views/b/c@24h", "views/total", "views@1h", "orders")
     assert node.get("/segments").json() == {
         "segments": [
             {"name": "views/", "window": "1d", "counters": 2, "keep": 400},
             {"name": "orders", "window": "none", "counters": 1, "keep": 0},
-            {"name": "views", "window": "1h", "counters": 1, "keep": 2},
+            {"name": "views", "window": "1h", "counters": 1, "keep": 168},
             {"name": "views/", "window": "none", "counters": 1, "keep": 0},
         ],
         "omitted": 0,
@@ -38,9 +46,8 @@ def test_many_small_segments_do_not_crowd_out_a_large_one(node):
     assert node.get("/segments?limit=2").json()["omitted"] == 2
 
 
-def test_segments_cover_only_what_a_token_may_read(start_node, tmp_path):
-    tokens = write_private(tmp_path / "tokens", "write admin\nread tenant usage/a/\n")
-    node = start_node(token_file=tokens)
+def test_segments_cover_only_what_a_token_may_read(start_with_tokens):
+    node = start_with_tokens("write admin\nread tenant usage/a/\n")
     node.headers["Authorization"] = "Bearer admin"
     count(node, "usage/a/x", "usage/b/x", "orders")
     node.headers["Authorization"] = "Bearer tenant"

@@ -1,5 +1,7 @@
 """Host and Origin checks, and CORS."""
 
+import socket
+
 import pytest
 
 SHOP = "https://shop.example"
@@ -12,6 +14,8 @@ FROM_SHOP = {"Origin": SHOP, "Sec-Fetch-Site": "cross-site"}  # headers that a b
         ("localhost", 200),
         ("counter.localhost:8080", 200),
         ("ip6-localhost", 200),
+        ("localhost.localdomain", 200),
+        pytest.param(socket.gethostname(), 200, id="own-name"),
         ("evil-localhost", 421),
         ("localhost.:8080", 200),
         ("127.0.0.1:80", 200),
@@ -55,9 +59,8 @@ def test_public_node_accepts_any_host_unless_allow_host_is_set(start_node):
     [
         ({}, 200),  # not a browser
         ({"Sec-Fetch-Site": "same-origin", "Origin": SHOP}, 200),
-        ({"Sec-Fetch-Site": "none"}, 200),
-        ({"Sec-Fetch-Site": "same-site"}, 403),
-        ({"Sec-Fetch-Site": "cross-site"}, 403),
+        ({"Sec-Fetch-Site": "same-site", "Origin": SHOP}, 403),
+        (FROM_SHOP, 403),
         ({"Host": "localhost:80", "Origin": "http://localhost:80"}, 200),  # an old browser
         ({"Host": "localhost:80", "Origin": "http://localhost:81"}, 403),
         ({"Origin": "null"}, 403),
@@ -77,9 +80,11 @@ def cors_node(start_node):
 
 def test_preflight_from_an_allowed_origin_permits_keyed_increments(cors_node):
     headers = cors_node.options("/increment", headers=FROM_SHOP).headers
+    assert headers["Access-Control-Allow-Credentials"] == "true"  # which sendBeacon() needs
     assert headers["Access-Control-Allow-Origin"] == SHOP
     assert "POST" in headers["Access-Control-Allow-Methods"]
-    assert "Idempotency-Key, Idempotency-TTL" in headers["Access-Control-Allow-Headers"]
+    allowed = headers["Access-Control-Allow-Headers"]
+    assert "Idempotency-Key, Idempotency-TTL, Idempotency-Time" in allowed
     assert cors_node.count() == 0
 
 
@@ -95,7 +100,7 @@ def test_allowed_origin_can_read_responses_errors_and_streams(cors_node):
 
 def test_allowed_origin_can_read_the_headers_for_retries(cors_node):
     headers = cors_node.post("/increment", headers=FROM_SHOP).headers
-    assert headers["Access-Control-Expose-Headers"] == "Idempotent-Replayed, Retry-After"
+    assert headers["Access-Control-Expose-Headers"] == "Retry-After, Idempotent-Replayed"
 
 
 def test_other_origins_cannot_write_or_read_responses(cors_node):

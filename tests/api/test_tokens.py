@@ -2,9 +2,12 @@
 
 import pytest
 
-from counter.config import parse_arguments
-from counter.security.tokens import Tokens
-from tests.helpers import run_node, wait_until, write_private
+from counter.api.access import Tokens
+from counter.config import Config, parse_arguments
+from counter.errors import ConfigError
+from counter_server import running
+from tests.api.callers import bearer
+from tests.helpers import Client, wait_until, write_private
 
 TOKENS = """
 read  reader
@@ -24,10 +27,6 @@ def node(start_node, token_file):
     return start_node(token_file=str(token_file))
 
 
-def bearer_headers(token):
-    return {"Authorization": f"Bearer {token}"}
-
-
 @pytest.mark.parametrize(
     "token, read_status, write_status, shop_write_status",
     [
@@ -39,7 +38,7 @@ def bearer_headers(token):
     ],
 )
 def test_token_permissions_are_enforced(node, token, read_status, write_status, shop_write_status):
-    headers = bearer_headers(token)
+    headers = bearer(token)
     for path in ("/count", "/peers?count=visits"):
         assert node.get(path, headers=headers).status_code == read_status
     assert node.post("/increment/visits", headers=headers).status_code == write_status
@@ -52,7 +51,7 @@ def test_token_permissions_are_enforced(node, token, read_status, write_status, 
 
 @pytest.mark.parametrize("token, status", [("writer", 404), ("shop", 403), ("reader", 403)])
 def test_forgetting_a_peer_requires_an_unrestricted_write_token(node, token, status):
-    assert node.post("/peers/unknown/forget", headers=bearer_headers(token)).status_code == status
+    assert node.post("/peers/unknown/forget", headers=bearer(token)).status_code == status
 
 
 @pytest.mark.parametrize("options", [[], ["--insecure"]])
@@ -62,56 +61,63 @@ def test_tokens_and_seeds_require_peer_authentication(options, capsys):
     assert "--secret-file" in capsys.readouterr().err
 
 
-def test_node_without_a_secret_rejects_peers(node):
-    response = node.post("/internal/pull", headers=bearer_headers("writer"))
-    assert response.status_code == 403
-    assert "--secret-file" in response.json()["detail"]
-
-
-def test_node_without_a_secret_ignores_the_peers_in_its_data_file(
-    start_node, token_file, tmp_path
-):
-    data = str(tmp_path / "data")
-    with run_node(data=data, peers=(start_node().address,)) as node:
-        wait_until(node.list_active_peers)
-    node = start_node(data=data, token_file=str(token_file))
-    assert node.get("/peers", headers=bearer_headers("writer")).json()["peers"] == []
+def test_node_without_a_secret_rejects_peers(node, start_node):
+    """A peer needs no token, so anyone could otherwise read and write by joining."""
+    stranger = start_node(peers=(node.address,))
+    wait_until(lambda: "--secret-file" in stranger.get("/readyz").text)
+    assert node.get("/peers", headers=bearer("reader")).json()["peers"] == []
 
 
 def test_missing_token_gets_a_challenge(node):
     response = node.get("/count")
-    assert response.headers["WWW-Authenticate"] == 'Bearer realm="counter"'
+    assert response.headers["WWW-Authenticate"] == "Bearer"
     assert "Authorization: Bearer TOKEN" in response.json()["detail"]
 
 
 def test_some_paths_need_no_token(node):
     for path in ("/healthz", "/readyz", "/openapi.json", "/"):
-        assert node.get(path).status_code == 200
+        wait_until(lambda path=path: node.get(path).ok)
     assert node.options("/increment").status_code == 204
 
 
 def test_metrics_require_a_token_only_for_counter_values(node):
-    node.post("/increment/visits", headers=bearer_headers("writer"))
-    assert "counter_increments_total 1\n" in node.get("/metrics").text
+    node.post("/increment/visits", headers=bearer("writer"))
+    assert "counter_counters 1\n" in node.get("/metrics").text
     assert "visits" not in node.get("/metrics").text
-    assert "visits" in node.get("/metrics", headers=bearer_headers("reader")).text
+    assert "visits" in node.get("/metrics", headers=bearer("reader")).text
+
+
+@pytest.fixture
+def reloadable(token_file):
+    """A node's client, and a function that does what SIGHUP would."""
+    with running(Config(port=0, token_file=str(token_file))) as started:
+
+        def reload():
+            for reloader in started.reloaders:
+                reloader()
+
+        with Client(f"127.0.0.1:{started.server.server_port}") as node:
+            yield node, reload
 
 
 @pytest.mark.parametrize("line, status", [("write writer", 401), ("read reader shop.", 403)])
-def test_stream_ends_when_its_permission_is_revoked(node, token_file, line, status):
-    with node.get("/watch", headers=bearer_headers("reader"), stream=True) as stream:
+def test_stream_ends_when_its_permission_is_revoked(reloadable, token_file, line, status):
+    node, reload = reloadable
+    with node.get("/watch", headers=bearer("reader"), stream=True) as stream:
         lines = stream.iter_lines(chunk_size=1)
         assert next(lines).startswith(b"data: ")
         token_file.write_text(line)
-        node.internals.credentials.reload()
+        reload()
         assert not any(lines)
-    assert node.get("/count", headers=bearer_headers("reader")).status_code == status
+    assert node.get("/count", headers=bearer("reader")).status_code == status
 
 
-def test_invalid_file_keeps_the_old_tokens(node, token_file):
+def test_invalid_file_keeps_the_old_tokens(reloadable, token_file):
+    node, reload = reloadable
     token_file.write_text("write")
-    node.internals.credentials.reload()
-    assert node.get("/count", headers=bearer_headers("reader")).status_code == 200
+    with pytest.raises(ConfigError):
+        reload()
+    assert node.get("/count", headers=bearer("reader")).status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -123,23 +129,22 @@ def test_invalid_file_keeps_the_old_tokens(node, token_file):
         ("count a views/@1x", "line 1: @ is reserved"),
         ("# read a", "has no tokens"),
         ("write a shop. more", "line 1: expected"),
-        ("read a,b", "line 1: a token must be 1 to 512"),
+        ("write", "line 1: expected"),
+        ("count - views/@1d:400", "line 1: a name cannot set its retention"),
     ],
 )
 def test_invalid_line_is_reported(token_file, content, message):
     token_file.write_text(content)
-    with pytest.raises(ValueError, match=message):
-        Tokens(str(token_file)).read()
+    with pytest.raises(ConfigError, match=message):
+        Tokens(str(token_file))
 
 
-def test_file_that_other_users_can_read_is_rejected(token_file):
-    token_file.chmod(0o640)
-    with pytest.raises(ValueError, match="accessible to other users"):
-        Tokens(str(token_file)).read()
+def test_file_may_start_with_a_byte_order_mark(token_file):
+    token_file.write_text("read a", encoding="utf-8-sig")
+    assert Tokens(str(token_file)).authenticate("Bearer a").read == ("",)
 
 
 def test_comment_starts_a_line_or_is_a_word_of_its_own(token_file):
+    """If #tag were a comment, its line would cover every counter."""
     token_file.write_text("#read a\nread a #tag # a hashtag\nread a c#/\n")
-    tokens = Tokens(str(token_file))
-    tokens.read()
-    assert tokens.find_grant({"authorization": "Bearer a"}).read == ("#tag", "c#/")
+    assert Tokens(str(token_file)).authenticate("Bearer a").read == ("#tag", "c#/")

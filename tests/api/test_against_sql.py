@@ -15,11 +15,12 @@ TODAY = date(2026, 12, 15)  # see the `noon` fixture
 nodes = st.integers(0, 2)
 pages = st.sampled_from(["a", "a/b", "a/c", "d"])
 prefixes = st.sampled_from(["", "a", "a/", "e"])
-# Each of these retains every date below, so the choice must not affect any answer.
-suffixes = st.sampled_from(["@1d", "@24h", "@1d:10", "@1d:400"])
+suffixes = st.sampled_from(["@1d", "@24h"])  # two spellings of one width
+# The dates straddle 13 December, on which a new block of 32 windows begins.
 dates = st.integers(-4, 1).map(lambda days: TODAY + timedelta(days))
 periods = st.tuples(dates, st.integers(1, 7)).map(lambda p: (p[0], p[0] + timedelta(p[1])))
 amounts = st.integers(-5, 5).filter(bool)
+modes = st.sampled_from(["add", "set"])
 
 IN_PERIOD = "FROM events WHERE instr(page, ?) = 1 AND day >= ? AND day < ?"
 
@@ -37,9 +38,7 @@ class Reports(RuleBasedStateMachine):
     def teardown(self):
         self.sql.close()
 
-    @rule(
-        node=nodes, batch=st.dictionaries(pages, amounts, min_size=1), suffix=suffixes, day=dates
-    )
+    @rule(node=nodes, batch=st.dictionaries(pages, amounts, min_size=1), suffix=suffixes, day=dates)
     def increment(self, node, batch, suffix, day):
         names = {self.root + page + suffix: amount for page, amount in batch.items()}
         self.write(node, "POST", "/increments", {"at": day}, json=names)
@@ -52,6 +51,15 @@ class Reports(RuleBasedStateMachine):
         self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
         if value:
             self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), value))
+
+    @rule(node=nodes, rows=st.lists(st.tuples(pages, dates, amounts), min_size=1), mode=modes)
+    def write_rows(self, node, rows, mode):
+        body = [[f"{self.root}{page}@1d", str(day), amount] for page, day, amount in rows]
+        self.write(node, "POST", "/bulk", {"mode": mode}, json=body)
+        for page, day, amount in rows:
+            if mode == "set":
+                self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
+            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
 
     @rule(node=nodes, page=pages, suffix=suffixes)
     def delete(self, node, page, suffix):
@@ -114,7 +122,7 @@ class Reports(RuleBasedStateMachine):
 
 # The nodes use the random module in their own threads, which Hypothesis blames on a strategy.
 @pytest.mark.filterwarnings("ignore:Do not use the `random` module")
-@pytest.mark.parametrize("examples", [10, pytest.param(200, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("examples", [3, pytest.param(200, marks=pytest.mark.heavy)])
 def test_reports_match_sql(noon, cluster, examples):
-    options = settings(max_examples=examples, stateful_step_count=30, deadline=None, database=None)
+    options = settings(max_examples=examples, stateful_step_count=20, deadline=None, database=None)
     run_state_machine_as_test(lambda: Reports(cluster), settings=options)

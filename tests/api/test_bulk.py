@@ -1,0 +1,230 @@
+"""POST /bulk: rows with their own times, of which the bad ones are skipped and listed."""
+
+import pytest
+
+from tests.api.callers import bearer, is_replay
+from tests.helpers import UNREACHABLE, get_problem
+
+pytestmark = pytest.mark.usefixtures("clock")  # 08:00 UTC on 2027-01-15
+
+KEY = {"Idempotency-Key": "flush-1"}
+
+
+def export(node, **options):
+    _header, *lines = node.get("/counts?format=csv", **options).text.splitlines()
+    return lines
+
+
+def list_rejected(response):
+    """Return the status and the problem type of each rejected row, by its number."""
+    assert response.status_code == 200, response.text
+    return {
+        problem["row"]: (problem["status"], problem["type"].removeprefix("/problems/"))
+        for problem in response.json()["rejected"]
+    }
+
+
+def test_each_row_is_added_at_its_own_time(node):
+    rows = [
+        ["orders", None, 3],
+        ["orders", "2026-12-24", -1],  # a plain counter has no use for the time
+        ["views@1d", None, 1],
+        ["views@24h", "2026-12-24", 2],
+        ["views@1d", "2026-12-24T23:59:59Z", 4],
+        ["views@1d", 1798070400, 8],
+        ["views@1d", 1798070400.5, 16],
+        ["unused", None, 0],
+    ]
+    assert list_rejected(node.post("/bulk", json=rows)) == {}
+    assert export(node) == [
+        "orders,,2",
+        "views@1d,2026-12-24T00:00:00Z,30",
+        "views@1d,2027-01-15T00:00:00Z,1",
+    ]
+
+
+@pytest.mark.parametrize("mode", ["add", "set"])
+@pytest.mark.parametrize(
+    "row, problem_type, detail",
+    [
+        (["a", 1], "about:blank", "a row must be [NAME, TIME, AMOUNT]"),
+        (["a", None, 1, 1], "about:blank", "a row must be"),
+        ("abc", "about:blank", "a row must be"),
+        ({"a": 1}, "about:blank", "a row must be"),
+        ([7, None, 1], "about:blank", "a row must be"),
+        (["a@1d", [], 1], "about:blank", "a row must be"),
+        (["", None, 1], "about:blank", "a counter name must be"),
+        (["\ud800", None, 1], "about:blank", "a counter name must be"),
+        (["a@1d:400", None, 1], "about:blank", "--keep"),
+        (["a@1d", "yesterday", 1], "about:blank", "the time must be"),
+        (["a@1d", True, 1], "about:blank", "the time must be"),
+        (["a@1d", 1798070400000, 1], "about:blank", "in seconds"),
+        (["a@1d", "2026-12", 1], "about:blank", "spans several windows"),
+        (["a", None, 1.5], "about:blank", "the amount must be an integer"),
+        (["a", None, "1"], "about:blank", "the amount must be an integer"),
+        (["a", None, True], "about:blank", "the amount must be an integer"),
+        (["a", None, 2**53], "about:blank", "the amount must be an integer"),
+        (["a@1d", "2027-01-17", 1], "time-in-future", "in the future"),
+        (["a@1d", "1999-01-01", 1], "window-expired", "kept only since 2025-12-11"),
+    ],
+)
+def test_a_bad_row_is_skipped_and_explained(node, mode, row, problem_type, detail):
+    response = node.post(f"/bulk?mode={mode}", json=[["before", None, 1], row, ["next", None, 1]])
+    assert list_rejected(response) == {1: (400, problem_type)}
+    assert detail in response.json()["rejected"][0]["detail"]
+    assert export(node) == ["before,,1", "next,,1"]
+
+
+def test_rejections_of_every_kind_keep_their_row_numbers(node):
+    rows = [["a@1d", "1999-01-01", 1], None, ["a", None, 1], ["", None, 1], ["a@1d", 0, 1]]
+    assert list(list_rejected(node.post("/bulk", json=rows))) == [0, 1, 3, 4]
+
+
+@pytest.mark.parametrize("row", [None, ["a@1d", "1999-01-01", 1]])
+def test_a_request_succeeds_even_if_every_row_is_rejected(node, row):
+    assert list(list_rejected(node.post("/bulk", json=[row], headers=KEY))) == [0]
+    assert export(node) == []
+
+
+@pytest.mark.parametrize("size, status", [(0, 400), (1000, 200), (1001, 400)])
+def test_a_request_has_1_to_1000_rows(node, size, status):
+    assert node.post("/bulk", json=[["a", None, 1]] * size).status_code == status
+
+
+@pytest.mark.parametrize("body", ["", "[", "null", '{"a": 1}', "[" * 60_000], ids=len)
+def test_the_body_must_be_an_array(node, body):
+    assert node.post("/bulk", data=body).status_code == 400
+
+
+def test_rows_reach_the_other_nodes(cluster):
+    response = cluster[0].post("/bulk?acks=3", json=[["a", None, 1], ["b@1d", "2026-12-24", 2]])
+    assert response.json()["acks"] == 3
+    assert export(cluster[2]) == ["a,,1", "b@1d,2026-12-24T00:00:00Z,2"]
+
+
+# Setting, and dry runs.
+
+
+def test_set_replaces_only_the_windows_that_it_names(node):
+    days = [["a@1d", f"2026-12-{day}", 5] for day in (23, 24, 25)]
+    node.post("/bulk", json=[*days, ["plain", None, 5]])
+    rows = [["a@1d", "2026-12-23", 0], ["a@1d", "2026-12-24", 7], ["plain", None, -1]]
+    for _ in range(2):
+        assert list_rejected(node.post("/bulk?mode=set", json=rows)) == {}
+        assert export(node) == [
+            "a@1d,2026-12-24T00:00:00Z,7",
+            "a@1d,2026-12-25T00:00:00Z,5",
+            "plain,,-1",
+        ]
+
+
+def test_the_last_row_for_a_window_sets_it(node):
+    node.post("/bulk?mode=set", json=[["a@1d", None, 5], ["a@24h", "2027-01-15", 7]])
+    assert node.count("a@1d") == 7
+
+
+def test_set_rejects_a_time_within_a_window(node):
+    """Otherwise, each hour of an hourly export would overwrite the whole day."""
+    response = node.post("/bulk?mode=set", json=[["a@1d", "2026-12-24T10:00:00Z", 5]])
+    assert "starts: 2026-12-24T00:00:00Z" in response.json()["rejected"][0]["detail"]
+
+
+def test_a_joining_node_adds_but_does_not_set(start_node):
+    node = start_node(peers=(UNREACHABLE,))
+    assert get_problem(node.post("/bulk?mode=set", json=[["a", None, 1]])) == (503, "not-ready")
+    assert node.post("/bulk", json=[["a", None, 1]]).ok
+
+
+@pytest.mark.parametrize("mode", ["add", "set"])
+def test_a_dry_run_predicts_the_rejections_and_changes_nothing(start_node, mode):
+    node = start_node(max_counters=1)
+    rows = [["a", None, 1], ["b", None, 1], ["a@1d", "1999-01-01", 1], None]
+    dry_run = node.post(f"/bulk?mode={mode}&dry_run=true", json=rows, headers=KEY)
+    assert dry_run.json().keys() == {"rejected"}
+    assert export(node) == []
+    assert not any("rejecting" in text for text in node.get("/peers").json()["self"]["problems"])
+    real = node.post(f"/bulk?mode={mode}", json=rows, headers=KEY)
+    assert not is_replay(real)
+    assert real.json()["rejected"] == dry_run.json()["rejected"]
+
+
+# Idempotency keys.
+
+
+def test_a_retry_at_another_node_counts_once_and_lists_the_same_rows(cluster):
+    rows = [["a", None, 1], None, ["b@1d", None, 2], ["b@1d", "1999-01-01", 2]]
+    first = cluster[0].post("/bulk?acks=3", json=rows, headers=KEY)
+    retry = cluster[1].post("/bulk?acks=3", json=rows, headers=KEY)
+    assert is_replay(retry)
+    assert retry.json() == first.json()
+    assert export(cluster[1]) == ["a,,1", "b@1d,2027-01-15T00:00:00Z,2"]
+
+
+def test_a_retry_in_the_next_window_counts_once(clock, node):
+    for _ in range(2):
+        node.post("/bulk", json=[["a@1m", None, 1]], headers=KEY)
+        clock.now += 60
+    assert node.get("/sum?last=5").json()["total"] == 1
+
+
+def test_a_retried_set_spares_later_increments(node):
+    node.post("/bulk?mode=set", json=[["a", None, 5]], headers=KEY)
+    node.post("/increment/a")
+    assert is_replay(node.post("/bulk?mode=set", json=[["a", None, 5]], headers=KEY))
+    assert node.count("a") == 6
+
+
+def test_a_key_cannot_be_reused_for_other_rows_or_another_mode(node):
+    node.post("/bulk", json=[["a", None, 1]], headers=KEY)
+    for path, amount in (("/bulk", 2), ("/bulk?mode=set", 1)):
+        response = node.post(path, json=[["a", None, amount]], headers=KEY)
+        assert get_problem(response) == (422, "key-reused")
+
+
+def test_a_retry_counts_once_although_its_first_row_has_become_valid(clock, start_with_tokens):
+    """With tokens, a key belongs to the prefix of a row, which must not depend on the time."""
+    node = start_with_tokens("write admin")
+    node.headers.update(bearer("admin") | KEY)
+    rows = [["early/a@1m", clock.now + 90, 1], ["usage/b", None, 1]]
+    assert list_rejected(node.post("/bulk", json=rows)) == {0: (400, "time-in-future")}
+    clock.now += 60
+    assert is_replay(node.post("/bulk", json=rows))
+    assert node.count("usage/b") == 1
+
+
+# Tokens and limits.
+
+TOKENS = "write admin\nwrite shop shop/\nread reader\ncount page shop/\n"
+
+
+def test_rows_outside_the_tokens_prefix_are_rejected(start_with_tokens):
+    node = start_with_tokens(TOKENS)
+    rows = [["billing", None, 1], ["shop/orders", None, 1]]
+    response = node.post("/bulk", json=rows, headers=bearer("shop") | KEY)
+    assert list_rejected(response) == {0: (403, "not-allowed")}
+    assert export(node, headers=bearer("admin")) == ["shop/orders,,1"]
+
+
+def test_a_caller_that_may_write_nothing_is_rejected_as_a_whole(start_with_tokens):
+    node = start_with_tokens(TOKENS)
+    for headers, status in (({}, 401), (bearer("reader"), 403), (bearer("page"), 403)):
+        response = node.post("/bulk", json=[["shop/orders", None, 1]], headers=headers)
+        assert response.status_code == status
+
+
+@pytest.mark.parametrize("limit", ["counters", "windows"])
+def test_a_full_node_takes_the_rows_that_fit(start_node, limit):
+    node = start_node(**{f"max_{limit}": 2})
+    node.post("/increment/old@1d")
+    rows = [[f"{name}@1d", None, 1] for name in ("fits", "too-many", "old", "fits")]
+    assert list_rejected(node.post("/bulk", json=rows)) == {1: (507, f"{limit}-full")}
+    assert node.get("/counts").json()["counts"] == {"fits@1d": 2, "old@1d": 2}
+    assert any(f"--max-{limit}" in text for text in node.get("/peers").json()["self"]["problems"])
+
+
+def test_no_row_counts_if_there_is_no_room_for_the_key(start_node):
+    node = start_node(max_idempotency_keys=1)
+    node.post("/increment/a", headers={"Idempotency-Key": "other"})
+    response = node.post("/bulk", json=[["a", None, 1]], headers=KEY)
+    assert get_problem(response) == (503, "keys-full")
+    assert node.count("a") == 1

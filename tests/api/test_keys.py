@@ -1,0 +1,212 @@
+"""Idempotency keys: retries, their TTL and time, whose key is whose, and the room for them."""
+
+import uuid
+
+import pytest
+
+from tests.api.callers import bearer, is_replay
+from tests.helpers import get_problem
+
+NAME = "usage/acme/tokens"
+TOKENS = """
+write old      usage/
+write new      usage/
+write extended usage/
+write extended views/
+write admin
+write acme     usage/acme/
+write bolt     usage/bolt/
+write shop     shop.
+write blog     blog.
+"""
+
+
+def test_keyed_request_can_be_retried(cluster):
+    """A retry on another node is not counted again, and returns the original response."""
+    for path, body in (
+        ("/increment/a?amount=5", None),
+        ("/increments", {"a": 5, "b": 1}),
+        ("/reset/a?to=5", None),
+    ):
+        headers = {"Idempotency-Key": str(uuid.uuid4())}
+        first = cluster[0].post(path, json=body, headers=headers)
+        assert "Idempotent-Replayed" not in first.headers
+        cluster[1].get(f"/count?after={first.json()['id']}")  # Wait for replication.
+        repeated = cluster[1].post(path, json=body, headers=headers)
+        assert repeated.headers["Idempotent-Replayed"] == "true"
+        assert repeated.json() == first.json()
+
+
+def test_key_cannot_be_reused_for_a_different_request(node):
+    headers = {"Idempotency-Key": "order-4711"}
+    node.post("/increment/orders", headers=headers)
+    for path in ("/increment/orders?amount=2", "/increment/clicks", "/reset/orders?to=1"):
+        assert get_problem(node.post(path, headers=headers)) == (422, "key-reused")
+    assert node.get("/counts").json()["counts"] == {"orders": 1}
+
+
+def test_key_may_be_quoted(node):
+    """That is how the IETF's Idempotency-Key header spells it."""
+    for key in ('"order-4711"', "order-4711"):
+        node.post("/increment", headers={"Idempotency-Key": key})
+    assert node.count() == 1
+
+
+@pytest.mark.parametrize("key", ["", '""', "a b", "é", "x" * 256])
+def test_key_has_1_to_255_visible_ascii_characters(node, key):
+    headers = {"Idempotency-Key": key.encode("latin-1")}
+    assert node.post("/increment", headers=headers).status_code == 400
+    assert node.count() == 0
+
+
+def test_key_is_opaque(node):
+    for key in ("00000000-0000-7000-8000-000000000000", f"timed:{'a' * 32}/0", "session:42"):
+        assert not is_replay(send_with_key(node, key))
+
+
+def test_retry_in_the_next_window_is_the_same_request(clock, node):
+    headers = {"Idempotency-Key": "key"}
+    node.post("/increment/a@1m", headers=headers)
+    clock.now += 60
+    assert is_replay(node.post("/increment/a@60s", headers=headers))
+
+
+# Idempotency-TTL and Idempotency-Time.
+
+
+def send_with_key(node, key, ttl=None, first_sent=None):
+    headers = {"Idempotency-Key": key, "Idempotency-TTL": ttl}
+    if first_sent is not None:
+        headers["Idempotency-Time"] = str(first_sent)
+    return node.post("/increment", headers=headers)
+
+
+@pytest.mark.parametrize("ttl", ["", "59", "3456001", "60.0", "1h", "9" * 5000])
+def test_ttl_is_from_a_minute_to_40_days(node, ttl):
+    assert "from 60 to 3456000" in send_with_key(node, "key", ttl).json()["detail"]
+    assert node.count() == 0
+
+
+@pytest.mark.parametrize("ttl, ttl_s", [(None, 3600), ("60", 60), ("3456000", 3456000)])
+def test_key_counts_again_after_its_ttl(clock, node, ttl, ttl_s):
+    send_with_key(node, "key", ttl)
+    clock.now += ttl_s - 1
+    assert is_replay(send_with_key(node, "key"))
+    clock.now += 1
+    assert not is_replay(send_with_key(node, "key"))
+
+
+@pytest.mark.parametrize("age_s, ttl", [(3600, None), (60, "60"), (7200, "7200")])
+def test_request_is_rejected_once_it_is_as_old_as_its_ttl(clock, node, age_s, ttl):
+    response = send_with_key(node, "key", ttl, first_sent=clock.now - age_s)
+    assert get_problem(response) == (400, "key-too-old")
+    assert response.json()["time"] == clock.now
+    assert not is_replay(send_with_key(node, "key", ttl, first_sent=clock.now - age_s + 1))
+
+
+@pytest.mark.parametrize("client_ahead_s", [-30, 0, 0.0004, 60])
+def test_retry_with_a_time_never_counts_again(clock, node, client_ahead_s):
+    """The key must not expire before the request is too old, whatever the client's clock says."""
+    first_sent = clock.now + client_ahead_s
+    for _ in range(14):
+        response = send_with_key(node, "key", "60", first_sent)
+        clock.now += 10
+    assert get_problem(response) == (400, "key-too-old")
+    assert node.count() == 1
+
+
+def test_time_may_be_at_most_a_minute_ahead(clock, node):
+    response = send_with_key(node, "key", first_sent=clock.now + 61)
+    assert get_problem(response) == (400, "time-in-future")
+    assert response.json()["time"] == clock.now
+
+
+def test_time_is_a_float_as_any_language_prints_it(clock, node):
+    assert send_with_key(node, "key", first_sent="1.8E9").ok
+
+
+@pytest.mark.parametrize("time", ["", "-1", "nan", "inf", "1e999", "2027-01-15T08:00:00Z"])
+def test_other_times_are_rejected(node, time):
+    assert send_with_key(node, "key", first_sent=time).status_code == 400
+    assert node.count() == 0
+
+
+# Whose key is whose.
+
+
+@pytest.fixture
+def shared_node(start_with_tokens):
+    return start_with_tokens(TOKENS)
+
+
+def send(node, token, key, name=NAME):
+    return node.post(f"/increment/{name}", headers=bearer(token) | {"Idempotency-Key": key})
+
+
+@pytest.mark.parametrize("token", ["new", "extended"])
+def test_a_key_survives_the_replacement_of_its_token(shared_node, token):
+    send(shared_node, "old", "event-1")
+    assert is_replay(send(shared_node, token, "event-1"))
+
+
+@pytest.mark.parametrize("token", ["admin", "acme"])
+def test_a_key_survives_a_wider_or_narrower_prefix(shared_node, token):
+    send(shared_node, "old", "event-1")
+    assert is_replay(send(shared_node, token, "event-1"))
+
+
+def test_tenants_cannot_replay_or_block_each_others_keys(shared_node):
+    for token, name in [
+        ("acme", "usage/acme/tokens"),
+        ("bolt", "usage/bolt/tokens"),
+        ("shop", "shop.orders"),
+        ("blog", "blog.views"),
+        ("admin", "shop.orders"),
+    ]:
+        assert not is_replay(send(shared_node, token, "event-1", name))
+        assert is_replay(send(shared_node, token, "event-1", name))
+
+
+def test_a_key_cannot_be_reused_for_another_meter(shared_node):
+    send(shared_node, "old", "event-1")
+    assert get_problem(send(shared_node, "new", "event-1", "usage/acme/images")) == (
+        422,
+        "key-reused",
+    )
+
+
+# Room for keys.
+
+
+def test_key_limit_asks_the_client_to_retry_later(start_node):
+    node = start_node(max_idempotency_keys=1)
+    send_with_key(node, "first")
+    response = send_with_key(node, "second")
+    assert get_problem(response) == (503, "keys-full")
+    assert response.headers["Retry-After"] == "10"
+    assert is_replay(send_with_key(node, "first"))
+    assert node.post("/increment").json()["count"] == 2
+
+
+def test_each_tenant_gets_half_of_the_room_that_is_left(start_with_tokens):
+    node = start_with_tokens(TOKENS, max_idempotency_keys=16)
+
+    def flood(token):
+        """Return how many keys a token gets. Another directory is no way around the limit."""
+        return sum(send(node, token, f"{n}", f"usage/{token}/{n}/a").ok for n in range(20))
+
+    assert [flood(token) for token in ("acme", "bolt", "admin")] == [8, 4, 4]
+
+
+def test_long_lived_keys_leave_half_of_the_room_to_the_others(start_node):
+    node = start_node(max_idempotency_keys=4)
+    assert sum(send_with_key(node, f"long-{n}", "86400").ok for n in range(4)) == 2
+    assert "long-lived" in send_with_key(node, "long", "86400").json()["detail"]
+    assert sum(send_with_key(node, f"default-{n}").ok for n in range(4)) == 2
+
+
+def test_a_large_batch_takes_the_room_of_several_keys(start_node):
+    node = start_node(max_idempotency_keys=100)
+    amounts = {f"counter-{number}": 1 for number in range(1000)}
+    node.post("/increments", json=amounts, headers={"Idempotency-Key": "batch"})
+    assert 25 <= sum(send_with_key(node, f"single-{n}").ok for n in range(100)) <= 75
