@@ -4,85 +4,42 @@ import contextlib
 import csv
 import io
 import json
-import math
-import re
 import secrets
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
 from urllib3.exceptions import HTTPError
 
-from .buffer import Buffer
+from . import values
+from .buffer import Buffer, Sender
 from .errors import CounterError, Unreachable
-from .settings import Settings
-from .transport import MAX_BACKOFF_S, Reply, Request, Transport
-from .values import Count, Receipt, Row, Sum, Time, parse_time, to_text
+from .transport.clock import ClusterClock
+from .transport.failover import Failover
+from .transport.node import Key, Request, Response
+from .transport.settings import Settings
+from .values import Count, ReadOptions, Receipt, Row, Sum, Time, Window, WriteOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack  # in `typing` from Python 3.11
 
 PAGE_SIZE = 1000
-REPLAYED = "Idempotent-Replayed"
+MIN_KEY_TTL_S = 60.0
 MAX_SERVER_WAIT_S = 60.0
-# The apostrophe that a node puts before a formula in CSV, so that no spreadsheet runs it.
-FORMULA_ESCAPE = re.compile(r"""(?<![^,;])'(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])""")
-
-
-class WriteOptions(TypedDict, total=False):
-    """The keyword arguments of every write.
-
-    Attributes:
-        key: Calls with the same key count once. By default, each call generates one. "" sends
-            none, so a failover may count twice.
-        key_ttl: How many seconds your `key` lasts, from 60 to 40 days' worth. By default, the
-            node decides, and normally keeps it for an hour.
-        acks: Wait until this many nodes have applied the write.
-        durable: Wait until the write is on disk.
-        deadline: Overrides the client's deadline.
-    """
-
-    key: str | None
-    key_ttl: float | None
-    acks: int
-    durable: bool
-    deadline: float | None
-
-
-class ReadOptions(TypedDict, total=False):
-    """The keyword arguments of every read. A period is `at`, `last`, or `start` and `end`.
-
-    Attributes:
-        at: Read the window that contains this time.
-        last: Read this many windows, or "all" that are retained, ending with the current one.
-        start: Read from the window that starts at this time.
-        end: Stop before this time, instead of after the current window.
-        fresh: Include everything that any node counted before this call, or fail. "active"
-            skips the nodes that the cluster considers dead.
-        after: The `id` of a write that the result must include.
-        deadline: Overrides the client's deadline.
-    """
-
-    at: Time | None
-    last: int | Literal["all"] | None
-    start: Time | None
-    end: Time | None
-    fresh: bool | Literal["active"]
-    after: str | None
-    deadline: float | None
+RECONNECT_DELAY_S = 1.0
 
 
 class Counters:
     """A client for a whole cluster. Create one and share it; it is thread-safe and fork-safe.
 
     All calls about one counter go to the same node while that is healthy, so they see each
-    other at once. Batches and reports cover several nodes' counters, and can lag by the
-    replication delay unless the read has `fresh` or `after`.
+    other at once. A batch or a report involves the counters of several nodes, so a read may miss
+    the last few milliseconds of writes unless it has `fresh` or `after`.
 
     Any call can raise `Refused` or `Unreachable`, and a write also `MayHaveCounted` or
-    `NotSafeYet`.
+    `NotSafeYet`. `WriteOptions` and `ReadOptions` describe the `**options`.
 
     Args:
         servers: Node URLs, as a list or separated by commas. Give all clients the same ones.
@@ -92,9 +49,10 @@ class Counters:
         ca_file: Certificates to trust for HTTPS. Defaults to $COUNTER_CA.
         cert: The paths of a client certificate and its private key.
         timeout: Seconds to wait for one node before trying the next.
-        deadline: Seconds allowed for a whole call. A stalled DNS lookup can exceed it.
+        deadline: Seconds allowed for a whole call. Only a stalled DNS lookup or a response that
+            trickles in can exceed it.
         retry_window: Seconds that nodes remember a generated key beyond the deadline. That is
-            how long you may retry with `error.key`. Each key costs every node about 250 bytes.
+            how long you may retry with `error.key`.
         fail_fast: Give up as soon as every node is down, instead of waiting for one to return.
     """
 
@@ -111,13 +69,15 @@ class Counters:
         fail_fast: bool = False,
     ) -> None:
         self.deadline = deadline
-        self.retry_window = max(retry_window, 60)  # the shortest TTL that nodes accept
+        self.retry_window = max(retry_window, MIN_KEY_TTL_S)
         self._timeout = timeout
-        self._transport = Transport(Settings(servers, token, ca_file, cert), timeout, fail_fast)
+        self._clock = ClusterClock()
+        settings = Settings(servers, token, ca_file, cert)
+        self._failover = Failover(settings, self._clock, timeout, fail_fast)
 
     def close(self) -> None:
         """Close idle connections. The client remains usable."""
-        for node in self._transport.nodes:
+        for node in self._failover.nodes:
             node.close()
 
     def __enter__(self) -> "Counters":
@@ -147,7 +107,7 @@ class Counters:
             max: Raise `OutOfBounds` instead if the result would be higher.
             at: When the event happened, which selects the window.
         """
-        request = _about(name, "POST", "/increment", amount=amount, min=min, max=max, at=at)
+        request = _for_counter(name, "POST", "/increment", amount=amount, min=min, max=max, at=at)
         return _count(self._write(request, **options))
 
     def increment_many(
@@ -157,24 +117,28 @@ class Counters:
         at: Time | None = None,
         **options: "Unpack[WriteOptions]",
     ) -> dict[str, int]:
-        """Add {name: amount} to up to 1,000 counters atomically, and return their new values."""
+        """Add {name: amount} to up to 1,000 counters atomically, and return their new values.
+
+        The batch goes to the node of the name that sorts first.
+        """
         body = json.dumps(dict(amounts)).encode()
-        request = Request("POST", "/increments", {"at": at}, min(amounts, default=""), body)
-        return dict(self._write(request, **options).json["counts"])
+        first = min(amounts, default="")
+        request = Request("POST", "/increments", {"at": at}, name=first, body=body)
+        return dict(self._write(request, **options).fields["counts"])
 
     def reset(
         self, name: str, to: int = 0, *, at: Time | None = None, **options: "Unpack[WriteOptions]"
     ) -> Count:
         """Set a counter, or its window at `at`. Concurrent increments are added on top."""
-        return _count(self._write(_about(name, "POST", "/reset", to=to, at=at), **options))
+        return _count(self._write(_for_counter(name, "POST", "/reset", to=to, at=at), **options))
 
     def delete(self, name: str, **options: "Unpack[WriteOptions]") -> Count:
         """Erase a counter with all its windows."""
-        return _count(self._write(_about(name, "DELETE", "/count"), **options))
+        return _count(self._write(_for_counter(name, "DELETE", "/count"), **options))
 
     def write_rows(
         self,
-        rows: Iterable[Row],
+        rows: Sequence[Row],
         *,
         replace: bool = False,
         dry_run: bool = False,
@@ -182,45 +146,78 @@ class Counters:
     ) -> Receipt:
         """Add up to 1,000 rows, each at its own time, and skip those that cannot be counted.
 
-        With `replace`, set their counters or windows instead. With `dry_run`, change nothing.
-        """
-        rows = list(rows)
-        body = json.dumps([[name, at and to_text(at), amount] for name, at, amount in rows])
-        query = {"mode": "set" if replace else None, "dry_run": dry_run or None}
-        request = Request("POST", "/bulk", query, rows[0].name, body.encode(), is_bulk=True)
-        reply = self._write(request, **options)
-        rejected = [(rows[each["row"]], each["detail"]) for each in reply.json["rejected"]]
-        return Receipt(rejected, REPLAYED in reply.http.headers)
+        The rows go to the node of the first one. If `acks` or `durable` times out, the receipt
+        says so, and `NotSafeYet` is not raised.
 
-    def buffer(self, *, interval: float = 1.0, capacity: int = 100_000) -> Buffer:
-        """Return a buffer that holds up to `capacity` sums, and sends every `interval` seconds."""
-        return Buffer(self, interval, capacity)
+        Args:
+            rows: At most 64 KiB as JSON. `counter_client.values.batches` splits a longer list.
+            replace: Set the counters or windows instead of adding to them.
+            dry_run: Only find out which rows would be skipped.
+        """
+        body = f"[{','.join(row.to_json() for row in rows)}]".encode()
+        query = {"mode": "set" if replace else None, "dry_run": dry_run or None}
+        request = Request("POST", "/bulk", query, name=rows[0].name if rows else "", body=body)
+        response = self._write(request, **options)
+        rejections = response.fields.get("rejected", [])
+        return Receipt(
+            rejected=[(rows[each["row"]], each["detail"]) for each in rejections],
+            replayed=response.is_replay,
+            confirmed=response.http.status == 200,
+        )
+
+    def buffer(self, *, interval: float = 1.0, capacity: int = 100_000, acks: int = 1) -> Buffer:
+        """Return a buffer, which sums increments in memory and sends them in the background.
+
+        Args:
+            interval: Seconds between sends.
+            capacity: How many sums to hold during an outage. Further ones are dropped.
+            acks: How many nodes should apply a batch. If fewer do, the buffer logs a warning.
+        """
+        return Buffer(lambda: Sender(self, self._clock, interval, capacity, acks))
 
     # Reads of one counter
 
     def count(self, name: str = "default", **options: "Unpack[ReadOptions]") -> int:
         """Return a counter's value, its current window's, or its sum over a period."""
-        fields = self._read(_about(name, "GET", "/count"), **options).json
-        return int(fields.get("total", fields["count"]))
+        fields = self._read(_for_counter(name, "GET", "/count"), **options).fields
+        return int(fields["total"] if "total" in fields else fields["count"])
 
     def windows(self, name: str, **options: "Unpack[ReadOptions]") -> list[tuple[datetime, int]]:
         """Return (start, count) for each window in a period, by default all, oldest first."""
         if all(options.get(option) is None for option in ("at", "last", "start", "end")):
             options["last"] = "all"
-        fields = self._read(_about(name, "GET", "/count"), **options).json
-        return _windows(fields.get("windows") or [(fields["window"]["start"], fields["count"])])
+        fields = self._read(_for_counter(name, "GET", "/count"), **options).fields
+        if "windows" in fields:
+            return _windows(fields["windows"])
+        return [(values.parse_time(fields["window"]["start"]), fields["count"])]
+
+    def current_window(self, name: str, *, deadline: float | None = None) -> Window:
+        """Return when a counter's current window starts and ends, and the last two counts."""
+        fields = self._read(_for_counter(name, "GET", "/count"), last=2, deadline=deadline).fields
+        (_, previous), (start, current) = _windows(fields["windows"])
+        return Window(start, start.timestamp() + fields["window"]["seconds"], current, previous)
 
     def watch(self, name: str = "default") -> Iterator[int]:
         """Yield a counter's value now and whenever it changes. Outages are waited out."""
-        request = _about(name, "GET", "/watch")
         previous = None
         while True:
             with contextlib.suppress(Unreachable, HTTPError):
-                for event in _events(self._transport.send(request, self.deadline)):
-                    if event["count"] != previous and not event.get("joining"):
-                        previous = event["count"]
-                        yield previous
-            time.sleep(MAX_BACKOFF_S)
+                for count in self._stream(name):
+                    if count != previous:
+                        previous = count
+                        yield count
+            time.sleep(RECONNECT_DELAY_S)
+
+    def _stream(self, name: str) -> Iterator[int]:
+        """Yield a counter's values until the connection ends."""
+        yield self.count(name)  # this also moves on from a node that hangs or is still joining
+        with self._read(_for_counter(name, "GET", "/watch")).http as stream:
+            for line in iter(stream.readline, b""):
+                if line.startswith(b"data: ") and line.endswith(b"\n"):
+                    event = json.loads(line.removeprefix(b"data: "))
+                    if event.get("joining"):
+                        return
+                    yield event["count"]
 
     # Reports on all counters with a prefix. `window` selects one width, such as "1d", or with
     # "none" the plain counters. A report that cannot be exact raises Refused.
@@ -234,42 +231,44 @@ class Counters:
         **options: "Unpack[ReadOptions]",
     ) -> list[tuple[str, int]]:
         """Return (name, count) for the largest counters with a prefix, up to 1,000."""
-        request = _report("/counts", prefix, window, order="value", limit=limit)
-        return list(self._read(request, **options).json["counts"].items())
+        request = _for_report("/counts", prefix, window, order="value", limit=limit)
+        return list(self._read(request, **options).fields["counts"].items())
 
     def counts(
         self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
     ) -> Iterator[tuple[str, int]]:
         """Yield (name, count) for every counter with a prefix, by name, a page at a time."""
-        page: Mapping[str, Any] = {}
-        while not page or page["next"]:
-            request = _report("/counts", prefix, window, start=page.get("next"), limit=PAGE_SIZE)
-            page = self._read(request, **options).json
+        start = None
+        while True:
+            request = _for_report("/counts", prefix, window, start=start, limit=PAGE_SIZE)
+            page = self._read(request, **options).fields
             yield from page["counts"].items()
+            start = page["next"]
+            if start is None:
+                return
 
     def sum(
         self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
     ) -> Sum:
         """Add up the counters with a prefix, in total and window by window."""
-        fields = self._read(_report("/sum", prefix, window), **options).json
+        fields = self._read(_for_report("/sum", prefix, window), **options).fields
         return Sum(fields["total"], fields["counters"], _windows(fields["windows"]))
 
     def rows(
         self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
     ) -> Iterator[Row]:
-        """Return (name, start, count) for each written window, all from one moment."""
+        """Yield (name, start, count) for each written window, all from one moment."""
         lines = csv.reader(io.StringIO(self.export(prefix, window=window, **options)))
         next(lines)  # the header
-        return (
-            Row(FORMULA_ESCAPE.sub("", name), parse_time(start) if start else None, int(count))
-            for name, start, count in lines
-        )
+        for cell, start, count in lines:
+            at = values.parse_time(start) if start else None
+            yield Row(values.unescape_formulas(cell), at, int(count))
 
     def export(
         self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
     ) -> str:
         """Return `rows` as CSV. A download that is cut short is retried, never returned."""
-        request = _report("/counts", prefix, window, format="csv")
+        request = _for_report("/counts", prefix, window, format="csv")
         return self._read(request, **options).http.data.decode()
 
     # The nodes
@@ -278,15 +277,38 @@ class Counters:
         """Raise `Unreachable` unless some node is ready."""
         self._read(Request("GET", "/readyz"), deadline=deadline)
 
+    def now(self, *, deadline: float | None = None) -> float:
+        """Return the nodes' Unix time. This asks a node at most about once a minute."""
+        if self._clock.needs_check():
+            asked_at = time.time()
+            response = self._read(Request("GET", "/time"), deadline=deadline)
+            self._clock.check(response.fields["time"], asked_at)
+        return time.time() + self._clock.offset
+
+    def node_for(self, name: str) -> str:
+        """Return the URL of the node to which calls about a counter currently go."""
+        return self._failover.rank(name)[0].url
+
     def peers(self) -> dict[str, Mapping[str, Any] | CounterError]:
         """Return each server's response to GET /peers, or else its error, by URL."""
-        answers: dict[str, Mapping[str, Any] | CounterError] = {}
-        for node in self._transport.nodes:
+        outcomes: dict[str, Mapping[str, Any] | CounterError] = {}
+        for node in self._failover.nodes:
             try:
-                answers[node.url] = node.send(Request("GET", "/peers"), self._timeout).json
+                outcomes[node.url] = node.send(Request("GET", "/peers"), self._timeout).fields
             except CounterError as error:
-                answers[node.url] = error
-        return answers
+                outcomes[node.url] = error
+        return outcomes
+
+    def forget(self, address: str) -> None:
+        """Remove the dead peer at HOST:PORT for good, or raise ValueError if there is none."""
+        peers = self._read(Request("GET", "/peers")).fields["peers"]
+        dead = [peer for peer in peers if peer["state"] == "dead"]
+        matches = [peer for peer in dead if peer["address"] == address]
+        if not matches:
+            addresses = ", ".join(peer["address"] for peer in dead) or "none"
+            raise ValueError(f"{address} is not a dead peer; dead peers: {addresses}")
+        for peer in matches:
+            self._write(Request("POST", f"/peers/{peer['id']}/forget"), key="")
 
     def _write(
         self,
@@ -294,20 +316,20 @@ class Counters:
         *,
         key: str | None = None,
         key_ttl: float | None = None,
+        key_time: float | None = None,
         acks: int = 1,
         durable: bool = False,
         deadline: float | None = None,
-    ) -> Reply:
+    ) -> Response:
         deadline = self.deadline if deadline is None else deadline
         if key is None:
             key, key_ttl = secrets.token_urlsafe(16), max(deadline, 0) + self.retry_window
         if key:
-            request.headers["Idempotency-Key"] = key
-        if key and key_ttl:
-            request.headers["Idempotency-TTL"] = str(math.ceil(key_ttl))
+            request.key = Key(key, key_ttl, first_sent_at=key_time or time.time())
         if acks > 1 or durable:
-            request.query |= {"acks": acks, "durable": durable, "timeout": self._wait(deadline)}
-        return self._transport.send(request, deadline)
+            wait = self._server_wait(request, deadline)
+            request.query |= {"acks": acks, "durable": durable, "timeout": wait}
+        return self._failover.send(request, deadline)
 
     def _read(
         self,
@@ -320,42 +342,38 @@ class Counters:
         fresh: bool | Literal["active"] = False,
         after: str | None = None,
         deadline: float | None = None,
-    ) -> Reply:
+    ) -> Response:
         deadline = self.deadline if deadline is None else deadline
         request.query |= {"at": at, "last": last, "from": start, "to": end}
         if fresh or after:
-            request.query |= {"fresh": fresh, "after": after, "timeout": self._wait(deadline)}
-        return self._transport.send(request, deadline)
+            wait = self._server_wait(request, deadline)
+            request.query |= {"fresh": fresh, "after": after, "timeout": wait}
+        return self._failover.send(request, deadline)
 
-    def _wait(self, deadline: float) -> float:
-        """Return how long a node may wait for its peers, and still respond within its turn."""
-        turn = min(self._timeout, deadline / len(self._transport.nodes))
-        return round(min(turn / 2, MAX_SERVER_WAIT_S), 3)
+    def _server_wait(self, request: Request, deadline: float) -> float:
+        """Return how long a node may wait for its peers, and still respond before we move on."""
+        timeout = self._failover.attempt_timeout(request, deadline, len(self._failover.nodes))
+        return round(min(timeout / 2, MAX_SERVER_WAIT_S), 3)
 
 
-def _about(name: str, method: str, path: str, **query: Any) -> Request:
+def _for_counter(name: str, method: str, path: str, **query: Any) -> Request:
     if not name:
         raise ValueError("the counter name is empty")
-    return Request(method, f"{path}/{quote(name, safe='')}", query, name)
+    return Request(method, f"{path}/{quote(name, safe='', errors='surrogateescape')}", query, name)
 
 
-def _report(path: str, prefix: str, window: str | None, **query: Any) -> Request:
-    return Request("GET", path, {"prefix": prefix, "window": window, **query}, prefix, is_bulk=True)
+def _for_report(path: str, prefix: str, window: str | None, **query: Any) -> Request:
+    query |= {"prefix": prefix, "window": window}
+    return Request("GET", path, query, name=prefix, is_report=True)
 
 
-def _count(reply: Reply) -> Count:
-    count = Count(reply.json.get("count", 0))  # a token that may only count gets no value
-    count.id, count.acks = reply.json.get("id", ""), reply.json.get("acks", 1)
-    count.replayed = REPLAYED in reply.http.headers
+def _count(response: Response) -> Count:
+    count = Count(response.fields.get("count", 0))  # a token that may only count gets no value
+    count.id = response.fields.get("id", "")
+    count.acks = response.fields.get("acks", 1)
+    count.replayed = response.is_replay
     return count
 
 
-def _events(reply: Reply) -> Iterator[Any]:
-    with reply.http as stream:
-        for line in iter(stream.readline, b""):
-            if line.startswith(b"data: ") and line.endswith(b"\n"):
-                yield json.loads(line.removeprefix(b"data: "))
-
-
 def _windows(pairs: Iterable[tuple[str, int]]) -> list[tuple[datetime, int]]:
-    return [(parse_time(start), count) for start, count in pairs]
+    return [(values.parse_time(start), count) for start, count in pairs]

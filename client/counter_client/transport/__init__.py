@@ -1,0 +1,1 @@
+"""Gets a request to a node. Start with failover.py."""
