@@ -15,7 +15,7 @@ from tests.integration import test_concurrency
 
 from tests import test_storage, test_strategy
 
-OPTIONS = {"timeout": 20, "connect_timeout": 20, "deadline": 60}  # the machine may be busy
+OPTIONS = {"timeout": 20, "deadline": 60}  # the machine may be busy
 SYNC = {"uri": "counter://", "expected_instance": CounterStorage}  # uses COUNTER_SERVERS
 ASYNC = {"uri": "async+counter://", "expected_instance": AsyncCounterStorage}
 LONGEST_TEST_S = 10

@@ -5,16 +5,13 @@ import json
 import re
 import socket
 import threading
-import time
 from http import HTTPStatus
 from typing import NamedTuple
 
 # Client options that keep tests from failing on a busy machine.
-GENEROUS_TIMEOUTS = {"timeout": 20, "connect_timeout": 20, "deadline": 60}
+GENEROUS_TIMEOUTS = {"timeout": 20, "deadline": 60}
 
-REPLICA = "3f0c8a52-91be-8c11"
-INCREMENT_ID = f"{REPLICA}-8000-000000000001"
-OTHER_REPLICA_INCREMENT_ID = "4f0c8a52-91be-8c11-8000-000000000001"
+INCREMENT_ID = "3f0c8a52-91be-8c11-8000-000000000001"
 
 
 def response(status, fields=None, content_type=None, **headers):
@@ -34,7 +31,6 @@ DEAD_NODE = "http://127.0.0.1:1"
 # Actions other than a prompt response.
 HANG = "hang"  # never respond
 CUT = "cut"  # close the connection without responding
-TRICKLE = "trickle"  # send COUNTED slowly, one byte at a time
 
 
 class ReceivedRequest(NamedTuple):
@@ -131,11 +127,7 @@ class ScriptedNode:
             action = COUNTED
         if action == HANG:
             self._closing.wait(60)
-        if action == TRICKLE:
-            for position in range(len(COUNTED)):
-                connection.sendall(COUNTED[position : position + 1])
-                time.sleep(0.05)
-        if action in (HANG, CUT, TRICKLE):
+        if action in (HANG, CUT):
             return False
         connection.sendall(action)
         return not re.search(b"\r\nconnection: close\r\n", action, re.IGNORECASE)

@@ -1,21 +1,22 @@
 """The buffer counts exactly once across node failures, forks and process exits."""
 
 import enum
+import json
 import subprocess
 import sys
 import textwrap
 import threading
 import time
-from datetime import date, datetime, timedelta, timezone
+from datetime import datetime
 from pathlib import Path
-from unittest.mock import Mock
+from types import SimpleNamespace
+from zoneinfo import ZoneInfo
 
 import pytest
-from counter_client import Buffer, MayHaveCounted, Refused, Unreachable
-from counter_client.testing import FakeCounters
+from counter_client import Counters, MayHaveCounted
 from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, INCREMENT_ID, response
 
-from tests.helpers import wait_until
+from tests.helpers import run_node, wait_until
 
 CLIENT = Path(__file__).parents[1]
 DAY_S = 86_400
@@ -32,6 +33,11 @@ counters = counter_client.Counters({url!r}, **{GENEROUS_TIMEOUTS})
     command = [sys.executable, "-W", "ignore", "-c", prelude + start + textwrap.dedent(text)]
     done = subprocess.run(command, cwd=CLIENT, capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.fixture
+def counters(shared_node, connect):
+    return connect(shared_node)
 
 
 def test_sums_are_sent_by_name(shared_node, connect):
@@ -59,8 +65,9 @@ def test_batch_keeps_its_key_if_it_may_have_counted(
     buffer = connect(node).buffer(interval=60)
     buffer.add("x")
     buffer.add("y")
-    assert buffer.close(60)
-    assert {request.body for request in node.requests} == {b'{"x": 1, "y": 1}'}
+    assert [buffer.flush(60) for _ in failures] == [False] * len(failures)
+    assert buffer.flush(60)
+    assert {request.body for request in node.requests} == {b'[["x", null, 1],["y", null, 1]]'}
     assert len(set(node.keys)) == distinct_keys
 
 
@@ -71,7 +78,7 @@ def test_under_replicated_batch_is_not_retried(scripted_node, connect, caplog):
     buffer.add("x")
     assert buffer.close(20)
     assert len(node.requests) == 1
-    assert "acks=1" in caplog.text
+    assert "fewer than 2 nodes" in caplog.text
 
 
 def test_invalid_name_is_isolated_and_reported(shared_node, connect, caplog):
@@ -87,57 +94,93 @@ def test_invalid_name_is_isolated_and_reported(shared_node, connect, caplog):
     assert "bad/../name" in caplog.text
 
 
-def test_retry_after_the_idempotency_window_is_dropped(scripted_node, connect, one_round, caplog):
-    """Once the key has expired, there is no way to tell whether the batch was counted."""
-    node = scripted_node(CUT, response(400, {"type": "/problems/key-too-old"}), COUNTED)
-    buffer = connect(node).buffer(interval=60)
-    buffer.add("x")
-    buffer.add("y")
-    assert not buffer.close(20)
-    assert "rejected increments: amounts={'x': 1, 'y': 1}" in caplog.text
-    assert len(node.requests) == 2
+def test_batch_in_doubt_is_dropped_once_its_key_has_expired(
+    connect, shift_clock, monkeypatch, caplog
+):
+    """There is then no way to tell whether it was counted. Later sums are not affected."""
+    write_rows = Counters.write_rows
+
+    def lose_response(*args, **options):
+        write_rows(*args, **options)
+        raise MayHaveCounted("no response")
+
+    with run_node() as node:
+        buffer = connect(node.url).buffer(interval=60)
+        buffer.add("x")
+        with monkeypatch.context() as patch:
+            patch.setattr(Counters, "write_rows", lose_response)
+            assert not buffer.flush(60)
+        buffer.add("x", 10)
+        shift_clock(600)
+        assert not buffer.flush(60)
+        assert (node.count("x"), buffer.dropped, buffer.pending) == (11, 1, {})
+    assert "older than its key's TTL" in caplog.text
 
 
-def test_full_buffer_drops_only_new_names(caplog):
-    counters = FakeCounters()
-    buffer = counters.buffer(interval=60, most=2)
-    for name in ("a", "b", "c", "a"):
+def test_full_buffer_drops_only_new_names(counters, caplog):
+    buffer = counters.buffer(interval=60, capacity=2)
+    for name in ("full/a", "full/b", "full/c", "full/a"):
         buffer.add(name)
-    assert buffer.pending == {"a": 2, "b": 1}
-    assert not buffer.close()
+    assert buffer.pending == {"full/a": 2, "full/b": 1}
+    assert not buffer.close(60)
     assert buffer.dropped == 1
     assert "buffer is full" in caplog.text
-    assert dict(counters.counts()) == {"a": 2, "b": 1}
+    assert dict(counters.counts("full/")) == {"full/a": 2, "full/b": 1}
 
 
-def test_sums_survive_a_temporary_rejection(one_round, caplog):
-    counters = FakeCounters()
-    counters.error = Refused("invalid token")
-    buffer = counters.buffer(interval=0.01)
+@pytest.mark.parametrize(
+    "rejection", [response(401), response(503, {"type": "/problems/keys-full"}, Retry_After=10)]
+)
+def test_sums_survive_a_temporary_rejection(scripted_node, connect, one_round, rejection):
+    node = scripted_node(rejection, COUNTED)
+    buffer = connect(node).buffer(interval=60)
     buffer.add("a")
-    assert not buffer.flush(0.1)
+    assert not buffer.flush(60)
     buffer.add("a")
     assert buffer.pending == {"a": 2}
-    assert not buffer.close(0.1)
-    assert "unacknowledged increments: amounts={'a': 2}" in caplog.text
-    counters.error = None
-    assert buffer.close()
-    assert counters.count("a") == 2
+    assert buffer.flush(60)
+    assert [request.body for request in node.requests[1:]] == [b'[["a", null, 1]]'] * 2
 
 
-def test_adding_to_a_closed_buffer_restarts_it():
-    counters = FakeCounters()
+def test_adding_to_a_closed_buffer_restarts_it(counters):
     buffer = counters.buffer(interval=0.01)
-    buffer.add("a", 2)
-    assert buffer.close()
-    buffer.add("a")
-    assert buffer.flush()
-    assert counters.count("a") == 3
+    buffer.add("reopened", 2)
+    assert buffer.close(60)
+    buffer.add("reopened")
+    wait_until(lambda: counters.count("reopened") == 3)
 
 
-def test_invalid_amount_fails_in_the_caller():
+def test_thread_ends_when_nothing_is_left(counters):
+    before = set(threading.enumerate())
+    counters.buffer(interval=0.1).add("idle")
+    [thread] = set(threading.enumerate()) - before
+    wait_until(lambda: not thread.is_alive())
+    assert counters.count("idle") == 1
+
+
+def test_invalid_amount_fails_in_the_caller(counters):
     with pytest.raises(TypeError):
-        FakeCounters().buffer().add("a", 1.5)
+        counters.buffer().add("a", 1.5)
+
+
+def test_each_sum_goes_to_its_counters_node(scripted_node):
+    nodes = [scripted_node(COUNTED) for _ in range(3)]
+    with Counters(map(str, nodes), **GENEROUS_TIMEOUTS) as counters:
+        with counters.buffer(interval=60) as buffer:
+            for number in range(100):
+                buffer.add(f"spread/{number}")
+        for node in nodes:
+            [request] = node.requests
+            assert {counters.node_for(name) for name, *_ in json.loads(request.body)} == {str(node)}
+
+
+def test_more_sums_than_fit_in_one_request(counters):
+    with counters.buffer(interval=60) as buffer:
+        for number in range(1500):
+            buffer.add(f"many/{number}")
+            buffer.add(f"many/{'ü' * 100}{number}")
+        assert buffer.flush(60)
+    assert counters.sum("many/").total == 3000
 
 
 def test_buffer_is_flushed_at_exit(shared_node, connect):
@@ -166,14 +209,11 @@ def test_no_module_is_imported_while_a_buffer_sends(shared_node):
 def test_forked_child_starts_empty(shared_node, connect, fork):
     """gunicorn forks through Python, whereas uWSGI bypasses Python's fork hooks."""
     program = f"""
-        import ctypes, threading, time
+        import ctypes, time
         sys.setswitchinterval(60)  # threads now release the GIL only when they block
         buffer = counters.buffer(interval=60)
         buffer.add("{fork}")
-        # A raw fork is safe only while no thread wants the GIL, so let the sender go idle.
-        [sender] = [each for each in threading.enumerate() if each.name == "counter-buffer"]
-        while sys._current_frames()[sender.ident].f_code is not threading.Condition.wait.__code__:
-            time.sleep(0.001)
+        time.sleep(0.5)  # a raw fork is safe only while no other thread wants the GIL
         children = []
         for _ in range(3):
             child = {fork}()
@@ -203,13 +243,12 @@ def test_adding_does_not_wait_for_the_nodes(scripted_node, connect):
     assert buffer.close(20)
 
 
-def test_zero_sum_is_not_sent():
-    counters = FakeCounters()
+def test_zero_sum_creates_no_counter(counters):
     buffer = counters.buffer(interval=60)
-    buffer.add("x")
-    buffer.add("x", -1)
-    assert buffer.close()
-    assert list(counters.counts()) == []
+    buffer.add("zero")
+    buffer.add("zero", -1)
+    assert buffer.close(60)
+    assert list(counters.counts("zero")) == []
 
 
 def test_url_paths_are_valid_names(shared_node, connect):
@@ -219,56 +258,6 @@ def test_url_paths_are_valid_names(shared_node, connect):
         for name in names:
             buffer.add(name)
     assert [counters.count(name) for name in names] == [1, 1, 1, 1]
-
-
-def test_views_delayed_past_midnight_count_on_their_own_day(one_round):
-    midnight = 20_000 * DAY_S
-    now = midnight - 1
-    counters = FakeCounters(lambda: now)
-    counters.error = Unreachable()
-    with counters.buffer(interval=60) as buffer:
-        buffer.add("views@1d", 1)
-        assert not buffer.flush(0.01)
-        buffer.add("views@1d", 2)
-        now += 2
-        buffer.add("views@1d", 4)
-        now += DAY_S
-        counters.error = None
-    assert [count for _, count in counters.windows("views@1d", last=3)] == [3, 4, 0]
-
-
-@pytest.mark.parametrize("hours, days", [(14, [2, 3]), (-11, [1, 2])])
-def test_days_begin_at_local_midnight(hours, days):
-    zone = timezone(timedelta(hours=hours))
-    now = datetime(2026, 12, days[1], tzinfo=zone).timestamp() - 1
-    counters = FakeCounters(lambda: now)
-    with counters.buffer(interval=60, tz=zone) as buffer:
-        buffer.add("views@1d", 1)
-        now += 2
-        buffer.add("views@1d", 2)
-        buffer.add("views@1h", 4)
-    assert [counters.count("views@1d", at=date(2026, 12, day)) for day in days] == [1, 2]
-    assert counters.count("views@1h") == 4
-
-
-@pytest.mark.parametrize("hours", [-12, 14])
-def test_node_accepts_the_local_date_of_any_time_zone(shared_node, connect, hours):
-    zone = timezone(timedelta(hours=hours))
-    counters = connect(shared_node)
-    with counters.buffer(tz=zone) as buffer:
-        buffer.add(f"zone{hours}@1d")
-    assert counters.count(f"zone{hours}@1d", at=datetime.now(zone).date()) == 1
-
-
-@pytest.mark.parametrize("days", [-400, -40, 40])
-@pytest.mark.parametrize("suffix", ["", "@1mo:3"])
-def test_wrong_local_clock_loses_nothing(shared_node, connect, monkeypatch, days, suffix):
-    wrong_time = time.time() + days * DAY_S
-    monkeypatch.setattr(time, "time", lambda: wrong_time)
-    counters = connect(shared_node)
-    with counters.buffer() as buffer:
-        buffer.add(f"skewed{days}{suffix}")
-    assert counters.count(f"skewed{days}{suffix}") == 1
 
 
 def test_buffer_is_flushed_when_a_multiprocessing_child_exits(shared_node, connect):
@@ -298,46 +287,58 @@ def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch)
     assert counters.count("threadless") == 1
 
 
-def test_a_retry_keeps_its_time_when_the_cluster_clock_moves():
-    """A request with the same key but a different `at` would not be recognized as a retry."""
-    clock = Mock(offset=0.0, monotonic=time.monotonic)
-    times = []
-
-    def write(amounts, *, at, key, deadline):
-        times.append(at)
-        clock.offset += 3600
-        if key is None:
-            error = MayHaveCounted("the connection was cut")
-            error.key = "first-attempt"
-            raise error
-
-    with Buffer(write, clock, interval=0.01, capacity=10, timeout=60) as buffer:
-        buffer.add("visits@1h")
-        assert buffer.flush(60)
-    first, retry = times
-    assert retry == first
-
-
-def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(monkeypatch):
-    """Under gevent, a process can fork while the sender is waiting for a node's time."""
-    write = Mock()
-    fake_os = Mock(getpid=lambda: "parent")
-    monkeypatch.setattr("counter_client.buffer.os", fake_os)
-
-    def fork_during_sync(*_, **__):
-        fake_os.getpid = lambda: "child"
-
-    clock = Mock(offset=0.0, monotonic=time.monotonic, sync=fork_during_sync)
-    with Buffer(write, clock, interval=0.01, capacity=10, timeout=60) as buffer:
-        buffer.add("visits@1h")
-    write.assert_not_called()
-
-
-def test_a_string_enum_names_the_same_counter_as_its_value():
+def test_a_string_enum_names_the_same_counter_as_its_value(counters):
     class Name(str, enum.Enum):
-        ORDERS = "orders"
+        ORDERS = "enumerated"
 
-    counters = FakeCounters()
     with counters.buffer() as buffer:
         buffer.add(Name.ORDERS)
-    assert counters.count("orders") == 1
+    assert counters.count("enumerated") == 1
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Asia/Kathmandu", "America/Los_Angeles"])
+def test_views_delayed_past_local_midnight_count_on_their_own_day(connect, shift_clock, zone):
+    until_midnight = datetime(2026, 12, 2, tzinfo=ZoneInfo(zone)).timestamp() - time.time()
+    shift_clock(until_midnight - 120)
+    with run_node(time_zone=zone) as node:
+        counters = connect(node.url)
+        with counters.buffer(interval=60) as buffer:
+            buffer.add("views@1d", 1)
+            buffer.add("views@1d", 2)
+            shift_clock(until_midnight)
+            buffer.add("views@1d", 4)
+            shift_clock(until_midnight + DAY_S)
+        assert [count for _, count in counters.windows("views@1d", last=3)] == [3, 4, 0]
+
+
+@pytest.mark.parametrize("days", [-400, -40, 40])
+@pytest.mark.parametrize("suffix", ["", "@1d"])
+def test_wrong_local_clock_loses_nothing(counters, shift_clock, days, suffix):
+    shift_clock(days * DAY_S)
+    with counters.buffer() as buffer:
+        buffer.add(f"skewed{days}{suffix}")
+    assert counters.count(f"skewed{days}{suffix}") == 1
+
+
+def test_a_retry_keeps_its_time_when_the_cluster_clock_moves(scripted_node, connect, one_round):
+    """A request with the same key but other times would not be recognized as a retry."""
+    now = time.time()
+    too_old = response(400, {"type": "/problems/key-too-old", "time": now + 3600})
+    node = scripted_node(response(200, {"time": now}), CUT, too_old, COUNTED)
+    buffer = connect(node).buffer(interval=60)
+    buffer.add("visits@1h")
+    assert [buffer.flush(60), buffer.flush(60)] == [False, True]
+    _time, first, *retries = node.requests
+    assert [retry.body for retry in retries] == [first.body] * 2
+
+
+def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(
+    scripted_node, connect, monkeypatch
+):
+    """Under gevent, the sender is a greenlet, which goes on running in a forked child."""
+    node = scripted_node(COUNTED)
+    buffer = connect(node).buffer(interval=60)
+    buffer.add("visits")
+    monkeypatch.setattr("counter_client.buffer.os", SimpleNamespace(getpid=lambda: "child"))
+    buffer.flush(60)
+    assert node.requests == []

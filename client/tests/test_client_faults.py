@@ -135,7 +135,7 @@ class FaultyCluster:
         """Return each node's sum of the counters with a prefix."""
         totals = []
         for port in self._ports:
-            with Counters(f"http://127.0.0.1:{port}", discover=False) as counters:
+            with Counters(f"http://127.0.0.1:{port}") as counters:
                 totals.append(sum(count for _, count in counters.counts(prefix)))
         return totals
 
@@ -237,7 +237,7 @@ def test_20_000_increments_count_exactly(seed):
     names = [f"{work.__name__}-{number}" for number, work in enumerate(workloads)]
     with (
         contextlib.closing(FaultyCluster(seed)) as cluster,
-        Counters(cluster.urls, discover=False) as counters,
+        Counters(cluster.urls) as counters,
         ThreadPoolExecutor(len(workloads)) as pool,
     ):
         cluster.wait_until_in_sync()

@@ -1,4 +1,4 @@
-"""Periods, reports and corrections, against a real node and the fake."""
+"""Periods, reports and corrections, against a real node."""
 
 import os
 import random
@@ -11,7 +11,7 @@ from urllib.parse import unquote
 
 import pytest
 from counter_client import Refused, Sum, Unreachable
-from counter_client.testing import FakeCounters
+from counter_client.testing import run_node
 
 CLIENT = Path(__file__).parents[1]
 TODAY = datetime.now(timezone.utc).date()
@@ -25,15 +25,15 @@ def midnight(days_ago):
     return datetime.combine(day(days_ago), time(), timezone.utc)
 
 
-@pytest.fixture(params=["real", "fake"])
-def counters(request, shared_node, connect):
+@pytest.fixture
+def counters(shared_node, connect):
     """A client with a few days of views under "site/"."""
-    counters = connect(shared_node) if request.param == "real" else FakeCounters()
+    counters = connect(shared_node)
     for name, _ in list(counters.counts("site/")):
         counters.delete(name)
-    counters.increment("site/a@1d:400", 1000, at=day(100))
-    counters.increment_many({"site/a@1d": 1, "site/b@1d:7": 20}, at=day(1))
-    counters.increment("site/a@24h:3", 4)
+    counters.increment("site/a@1d", 1000, at=day(100))
+    counters.increment_many({"site/a@1d": 1, "site/b@1d": 20}, at=day(1))
+    counters.increment("site/a@24h", 4)
     counters.increment("site/plain", 9)
     return counters
 
@@ -52,34 +52,22 @@ def test_period_in_the_far_future_has_no_counts(counters):
     assert not any(count for _, count in windows)
 
 
-def test_all_windows_include_a_local_day_ahead_of_utc(counters):
-    counters.increment("site/a@1d", 6, at=day(-1))
-    assert counters.windows("site/a@1d")[-2:] == [(midnight(0), 4), (midnight(-1), 6)]
-
-
 def test_many_counters_over_a_period(counters):
-    assert counters.top("site/", last=7) == [("site/b@1d:7", 20), ("site/a@1d:400", 5)]
-    assert list(counters.counts("site/", at=TODAY)) == [("site/a@1d:400", 4)]
-    assert counters.sum("site/", last=2) == Sum(25, 2, [(midnight(1), 21), (midnight(0), 4)], 0)
-    assert counters.sum("site/", window="none") == Sum(9, 1, [], 0)
+    assert counters.top("site/", last=7) == [("site/b@1d", 20), ("site/a@1d", 5)]
+    assert list(counters.counts("site/", at=TODAY)) == [("site/a@1d", 4)]
+    assert counters.sum("site/", last=2) == Sum(25, 2, [(midnight(1), 21), (midnight(0), 4)])
+    assert counters.sum("site/", window="none") == Sum(9, 1, [])
 
 
 def test_rows_list_every_written_window(counters):
     assert list(counters.rows("site/")) == [
-        ("site/a@1d:400", midnight(100), 1000),
-        ("site/a@1d:400", midnight(1), 1),
-        ("site/a@1d:400", midnight(0), 4),
-        ("site/b@1d:7", midnight(1), 20),
+        ("site/a@1d", midnight(100), 1000),
+        ("site/a@1d", midnight(1), 1),
+        ("site/a@1d", midnight(0), 4),
+        ("site/b@1d", midnight(1), 20),
         ("site/plain", None, 9),
     ]
-    assert list(counters.rows("site/", at=TODAY)) == [("site/a@1d:400", midnight(0), 4)]
-
-
-@pytest.mark.parametrize("report", ["top", "counts", "sum", "rows"])
-def test_short_retention_is_reported(counters, caplog, report):
-    result = getattr(counters, report)("site/", last=30)
-    assert result.incomplete == 1 if report == "sum" else list(result)
-    assert "do not retain the whole period: counters=1" in caplog.text
+    assert list(counters.rows("site/", at=TODAY)) == [("site/a@1d", midnight(0), 4)]
 
 
 @pytest.mark.parametrize(
@@ -108,10 +96,6 @@ def test_write_outside_the_retention_is_refused(counters, days_ago, problem):
     assert caught.value.type == f"/problems/{problem}"
 
 
-def test_prefix_may_be_any_spelling_of_a_name(counters):
-    assert list(counters.counts("site/a@24h:3")) == [("site/a@1d:400", 4)]
-
-
 def test_plain_counter_takes_no_time(counters):
     with pytest.raises(Refused):
         counters.increment("site/plain", at=TODAY)
@@ -124,14 +108,29 @@ def test_corrections(counters):
     assert [count for *_, count in counters.rows("site/", window="1d")] == [7, 4]
 
 
+def test_counts_follows_pages(counters):
+    for half in "ab":
+        counters.increment_many({f"pages-of-counts/{half}{n}": 1 for n in range(600)})
+    assert len(dict(counters.counts("pages-of-counts/"))) == 1200
+
+
+def test_dates_are_in_the_nodes_time_zone(connect):
+    with run_node("--time-zone", "Asia/Tokyo") as url:
+        counters = connect(url)
+        counters.increment("views@1d", at=midnight(2) - timedelta(hours=9))
+        [row] = counters.rows()
+        assert row.at.isoformat() == f"{day(2)}T00:00:00+09:00"
+        assert counters.count("views@1d", at=day(2)) == 1
+
+
 CSV_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/csv\r\nTransfer-Encoding: chunked\r\n"
 CSV_CUT_SHORT = CSV_HEAD + b"Connection: close\r\n\r\n16\r\nname,start,count\na,,1\n\r\n"
 CSV_COMPLETE = CSV_CUT_SHORT + b"5\r\nb,,2\n\r\n0\r\n\r\n"
 
 
 def test_csv_that_is_cut_short_is_an_error(scripted_node, connect, one_round):
-    with pytest.raises(Unreachable, match="cut short"):
-        connect(scripted_node(CSV_CUT_SHORT)).rows()
+    with pytest.raises(Unreachable, match="IncompleteRead"):
+        connect(scripted_node(CSV_CUT_SHORT)).export()
 
 
 def test_csv_that_is_cut_short_is_fetched_from_another_node(scripted_node, connect):

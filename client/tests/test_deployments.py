@@ -30,7 +30,7 @@ VIEWS_APP = """
 import os
 from counter_client import Counters
 
-views = Counters().buffer()
+views = Counters().buffer(interval=0.05)
 views.add("preloaded")  # starts the thread before the fork
 
 def application(environment, start_response):
@@ -116,11 +116,12 @@ def test_killed_worker_loses_only_its_latest_views(serve, counter_node, connect,
     assert 0.8 * served < connect(counter_node).count("views") <= VIEWS
 
 
-def test_flask_limiter_is_exact_with_a_different_seed_per_server(serve, shared_cluster, tmp_path):
+def test_flask_limiter_is_exact_across_servers(serve, shared_cluster, tmp_path):
     (tmp_path / "app.py").write_text(LIMITED_APP)
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(6) as pool:
         command = [*GUNICORN, "--workers", "2", "app"]
-        urls = [stack.enter_context(serve(node, *command)) for node in shared_cluster]
+        nodes = ",".join(shared_cluster)
+        urls = [stack.enter_context(serve(nodes, *command)) for _ in range(3)]
         statuses = [response.status_code for response in pool.map(requests.get, urls * 100)]
     assert sorted(statuses) == [200] * 100 + [429] * 200
 
@@ -182,9 +183,7 @@ def find_interpreters():
         Path("/usr/local/bin"),
         *Path.home().glob(".pyenv/versions/*/bin"),
     ]
-    return {
-        path.name: path for folder in folders for path in sorted(folder.glob("python3.1[0-9]"))
-    }
+    return {path.name: path for folder in folders for path in sorted(folder.glob("python3.1[0-9]"))}
 
 
 @pytest.fixture(scope="module")
@@ -201,7 +200,6 @@ def wheel(tmp_path_factory):
 SMOKE_TEST = """
 import sys
 from counter_client import Counters
-from counter_client.testing import FakeCounters
 
 with Counters(sys.argv[1]) as counters, counters.buffer() as buffer:
     counters.increment("wheels", 2)
@@ -209,7 +207,7 @@ with Counters(sys.argv[1]) as counters, counters.buffer() as buffer:
     assert buffer.flush()
     assert counters.count("wheels") == 3
     assert counters.reset("wheels") == 0
-    assert len(counters.windows("wheels@1h:3")) == 4
+    assert len(counters.windows("wheels@1h", last=4)) == 4
 """
 
 

@@ -1,39 +1,34 @@
-"""Retries, deadlines, sessions and discovery."""
+"""Retries, deadlines, routing and clocks."""
 
 import pickle
 import re
-import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from counter_client import (
-    CounterError,
+    Counters,
     MayHaveCounted,
     NotSafeYet,
-    OutOfBounds,
     Refused,
     Unreachable,
 )
 from counter_client.testing import run_node
 from counter_client.transport.node import Node, Request
-from counter_client.transport.settings import ConnectionOptions
+from counter_client.transport.settings import Settings
 from scripted_node import (
     COUNTED,
     CUT,
     DEAD_NODE,
+    GENEROUS_TIMEOUTS,
     HANG,
     INCREMENT_ID,
-    OTHER_REPLICA_INCREMENT_ID,
-    REPLICA,
-    TRICKLE,
     response,
 )
 
+from tests import helpers
 from tests.helpers import wait_until
 
 README = Path(__file__).parents[1] / "README.md"
@@ -71,7 +66,7 @@ FAILURES = {
     ),
     "`503` because the key table is full": (
         [response(503, {"type": "/problems/keys-full"}, Retry_After=60)],
-        Refused,
+        Unreachable,
         True,
     ),
     "any other `5xx`": (
@@ -85,7 +80,7 @@ FAILURES = {
         True,
     ),
     "no connection": ([NOT_LISTENING], Unreachable, True),
-    "no complete response within `timeout`": ([HANG, TRICKLE], MayHaveCounted, True),
+    "no response within `timeout`": ([HANG], MayHaveCounted, True),
     "connection reset": (
         [CUT, TRUNCATED_HEAD, TRUNCATED_BODY, NOT_HTTP],
         MayHaveCounted,
@@ -115,7 +110,7 @@ def start_failing(scripted_node):
 
 def choose_timeout(action):
     """Return a short timeout if the action is meant to exceed it, and a generous one otherwise."""
-    return 1.0 if action in (HANG, TRICKLE) else 20.0
+    return 1.0 if action == HANG else 20.0
 
 
 @pytest.mark.parametrize("action, error, is_retried", CASES)
@@ -147,7 +142,8 @@ def test_failover_resends_the_same_request_and_key(
         original = failing.requests[0]
         retry = working.requests[0]
         assert (retry.line, retry.body) == (original.line, original.body)
-        assert retry.headers["Idempotency-Key"] == original.headers["Idempotency-Key"]
+        for header in ("Idempotency-Key", "Idempotency-TTL", "Idempotency-Time"):
+            assert retry.headers[header] == original.headers[header]
 
 
 def test_readme_documents_every_failure():
@@ -214,48 +210,12 @@ def test_chunked_response_is_decoded(scripted_node, connect):
     assert [counters.increment("x"), counters.increment("x")] == [7, 7]
 
 
-def test_connect_deadline_cuts_retries_short(connect):
-    with pytest.raises(Unreachable) as caught:
-        connect(DEAD_NODE, deadline=1e6, connect_deadline=0).increment()
-    assert len(caught.value.tries) == 1
-
-
-def test_deadline_covers_dns(connect, monkeypatch):
-    released = threading.Event()
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: released.wait())
-    try:
-        with pytest.raises(Unreachable, match="timed out resolving box1"):
-            connect("http://box1", deadline=0.5).increment()
-    finally:
-        released.set()
-
-
-def test_link_local_address_keeps_its_scope_id(connect, monkeypatch, one_round):
-    resolve = socket.getaddrinfo
-    hosts = {"box1": "fe80::1%1"}
-    dial = Mock(side_effect=ConnectionRefusedError)
-    monkeypatch.setattr(socket.socket, "connect", dial)
-    monkeypatch.setattr(
-        socket,
-        "getaddrinfo",
-        lambda host, *args, **kwargs: resolve(hosts.get(host, host), *args, **kwargs),
-    )
-    with pytest.raises(Unreachable):
-        connect("http://box1").count()
-    [(_host, _port, _flow, scope_id)] = dial.call_args.args
-    assert scope_id == 1
-
-
-def test_deadline_covers_discovery(scripted_node, connect):
-    node = scripted_node(HANG, COUNTED)
-    assert connect(node, discover=True, timeout=1e6, deadline=3).increment() == 7
-
-
 def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(scripted_node):
-    options = ConnectionOptions(token="", ca_file=None, cert=None, connect_timeout=20)
-    node = Node(str(scripted_node(HANG)), options)
-    node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
-    assert not node.failed_recently
+    url = str(scripted_node(HANG))
+    node = Node(url, Settings(url, token=None, ca_file=None, cert=None))
+    with pytest.raises(MayHaveCounted):
+        node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
+    assert not node.is_avoided()
 
 
 def test_closed_connection_is_replaced_silently(scripted_node, connect, caplog):
@@ -282,109 +242,71 @@ def test_timeout_discards_all_idle_connections(scripted_node, connect):
     assert node.connections_accepted == 3
 
 
-def next_session_key_prefix(key):
-    """Return how the key that follows a session's first one starts."""
-    session, home, number, _ = key.split("/")
-    assert (home, number) == (REPLICA, "1")
-    return f"{session}/{home}/2/"
+def test_fail_fast_gives_up_once_every_node_is_down(connect):
+    with pytest.raises(Unreachable) as caught:
+        connect(DEAD_NODE, deadline=1e6, fail_fast=True).increment()
+    assert len(caught.value.tries) == 1
 
 
-def test_session_is_reused_after_its_home_counts_a_request(scripted_node, connect):
-    node = scripted_node(COUNTED)
-    counters = connect(node)
-    for _ in range(3):  # the first request has an ordinary key
-        counters.increment()
-    assert node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
+def test_hung_nodes_leave_time_for_a_healthy_one(scripted_node, connect):
+    nodes = [scripted_node(HANG), scripted_node(HANG), scripted_node(COUNTED)]
+    assert connect(*nodes, timeout=1e6, deadline=3).increment() == 7
 
 
-def test_session_is_reused_after_a_rejection(scripted_node, connect):
-    node = scripted_node(COUNTED, response(409, {"type": "/problems/out-of-bounds"}), COUNTED)
-    counters = connect(node)
-    counters.increment()
-    with pytest.raises(CounterError) as caught:
-        counters.increment()
-    assert caught.value.key != node.keys[1]  # the next request makes that key stale
-    counters.increment()
-    assert node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
-
-
-def test_session_ends_when_another_replica_counts_a_request(scripted_node, connect):
-    node = scripted_node(COUNTED, response(200, {"id": OTHER_REPLICA_INCREMENT_ID}), COUNTED)
-    counters = connect(node)
-    for _ in range(3):
-        counters.increment()
-    assert not node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
-
-
-@pytest.mark.parametrize(
-    "action",
-    [response(202, {"id": INCREMENT_ID}), response(409, {"type": "/problems/session-stale"}), CUT],
-    ids=["too few acks", "stale session", "no response"],
-)
-def test_session_ends_when_the_caller_may_retry(scripted_node, connect, one_round, action):
-    node = scripted_node(COUNTED, action, COUNTED)
-    counters = connect(node)
-    counters.increment()
-    with pytest.raises(CounterError) as caught:
-        counters.increment()
-    assert caught.value.key == node.keys[1]
-    counters.increment()
-    assert not node.keys[2].startswith(next_session_key_prefix(node.keys[1]))
-
-
-def test_sessions_keep_the_key_table_small(connect):
-    with run_node("--max-idempotency-keys", "10") as url:
+def test_full_key_table_is_a_passing_condition(connect, caplog):
+    with run_node("--max-idempotency-keys", "1") as url:
         counters = connect(url)
-        with counters.buffer() as buffer:
-            for _ in range(30):
-                counters.increment("orders")
-                with pytest.raises(OutOfBounds):
-                    counters.increment("orders", max=0)
-                buffer.add("views")
-                assert buffer.flush(20)
-        assert dict(counters.counts()) == {"orders": 30, "views": 30}
+        counters.increment()
+        with pytest.raises(Unreachable) as caught:
+            counters.increment(deadline=5)
+    assert caught.value.type == "/problems/keys-full"
+    assert caught.value.retry_after > 0
+    assert "node failed" not in caplog.text
 
 
-def test_clients_with_different_seeds_agree_on_a_counters_node(shared_cluster, connect):
-    aliases = [url.replace("127.0.0.1", "localhost") for url in shared_cluster]
-    clients = [connect(url, discover=True) for url in aliases]
+def test_generated_key_outlasts_the_deadline_by_the_retry_window(scripted_node, connect):
+    node = scripted_node(COUNTED)
+    connect(node, deadline=30).increment()
+    assert node.requests[0].headers["Idempotency-TTL"] == "150"
+
+
+def test_frozen_node_does_not_count_a_request_whose_key_has_expired(
+    scripted_node, connect, shift_clock, one_round
+):
+    frozen = scripted_node(CUT)
+    with pytest.raises(MayHaveCounted):
+        connect(frozen).increment()
+    headers = frozen.requests[0].headers
+    shift_clock(int(headers["Idempotency-TTL"]) + 1)
+    with helpers.run_node() as awoken:
+        late = awoken.post("/increment", headers=headers | {"Host": awoken.address})
+        assert helpers.get_problem(late) == (400, "key-too-old")
+
+
+@pytest.mark.parametrize("seconds", [-40 * 86_400, -200, 200, 40 * 86_400])
+def test_client_with_a_wrong_clock_still_counts(shared_node, connect, shift_clock, seconds):
+    shift_clock(seconds)
+    counters = connect(shared_node)
+    assert [counters.increment(f"skew{seconds}") for _ in range(2)] == [1, 2]
+    shift_clock(0)  # somebody has corrected the clock
+    assert counters.increment(f"skew{seconds}") == 3
+
+
+def test_clients_agree_on_a_counters_node_whatever_the_order_of_their_lists():
+    urls = ["http://a", "http://b", "http://c"]
     names = [f"hashed/{number}" for number in range(50)]
-    with ThreadPoolExecutor(8) as pool:  # the first calls overlap with discovery
-        choices = [
-            [count.node for count in pool.map(partial(client.increment, max=3), names)]
-            for client in clients
-        ]
-    assert choices[0] == choices[1] == choices[2]
-    assert set(choices[0]) == set(shared_cluster)
+    choices = [Counters(urls).node_for(f"{name}@1h") for name in names]
+    assert [Counters(urls[::-1]).node_for(f"{name}@60m") for name in names] == choices
+    assert set(choices) == set(urls)
 
 
-def peers_response(url, node_id):
-    """Return a `GET /peers` response that lists one live peer."""
-    peer = {"id": node_id, "address": url.removeprefix("http://"), "state": "active"}
-    return response(200, {"self": {"id": "seed", "address": ""}, "peers": [peer]})
-
-
-def test_failover_to_a_discovered_node(shared_node, scripted_node, connect):
-    node_id = connect(shared_node).peers().nodes[shared_node]["self"]["id"]
-    seed = scripted_node(peers_response(shared_node, node_id), CUT)
-    assert connect(seed, discover=True).increment("discovered").node == shared_node
-
-
-def test_advertised_address_that_leads_to_another_cluster_is_ignored(
-    shared_node, scripted_node, connect, one_round
-):
-    seed = scripted_node(peers_response(shared_node, "another-node"), response(503))
-    with pytest.raises(Unreachable):
-        connect(seed, discover=True).increment("stranger")
-    assert connect(shared_node).count("stranger") == 0
-
-
-def test_a_hung_member_does_not_keep_others_from_being_discovered(
-    shared_node, scripted_node, connect, monkeypatch
-):
-    monkeypatch.setattr("counter_client.transport.router.jitter.shuffle", lambda nodes: None)
-    healthy = connect(shared_node).peers().nodes[shared_node]["self"]
-    hung = {"id": "hung", "address": str(scripted_node(HANG)).removeprefix("http://")}
-    members = {"self": {"id": "seed", "address": ""}, "peers": [hung, healthy]}
-    seed = scripted_node(response(200, members), CUT)
-    assert connect(seed, discover=True, timeout=8, deadline=12).increment("h").node == shared_node
+def test_every_call_about_a_counter_goes_to_its_node(scripted_node):
+    nodes = {str(node): node for node in [scripted_node(COUNTED) for _ in range(3)]}
+    with Counters(nodes, **GENEROUS_TIMEOUTS) as counters:
+        counters.increment("x")
+        counters.increment("x", -1, min=0)
+        counters.increment_many({"x": 1})
+        counters.reset("x")
+        counters.delete("x")
+        counters.count("x")
+        assert len(nodes[counters.node_for("x")].requests) == 6

@@ -15,7 +15,7 @@ LIMIT_KEY = "LIMITER/joining/10/1/year"
 @pytest.fixture
 def joining_node(monkeypatch):
     """The URL of a real node that stays empty, because its only seed never responds."""
-    monkeypatch.setattr(helpers.Config, "discovery_period", 0.0)
+    monkeypatch.setattr("counter.cluster.readiness.HEARTBEAT_TRAVEL_S", 0.0)
     with socket.create_server(("127.0.0.1", 0)) as seed:
         with helpers.run_node(peers=(f"127.0.0.1:{seed.getsockname()[1]}",)) as node:
             yield node.url
@@ -70,4 +70,4 @@ def test_command_prints_no_value_from_a_joining_node(joining_node, run, one_roun
 def test_status_reports_a_joining_node(joining_node, run):
     status, output, _ = run("status", "--servers", joining_node)
     assert status == 3
-    assert "\tnot ready\t" in output
+    assert "is not ready" in output
