@@ -26,7 +26,7 @@ def record_usage(event_id: str, customer: str, meters: dict[str, int], at: datet
     job succeeds only once the usage is on disk.
     """
     # The slash after the customer keeps the prefix of customer-1 from matching customer-10.
-    amounts = {f"usage/{customer}/{meter}@1mo:24": amount for meter, amount in meters.items()}
+    amounts = {f"usage/{customer}/{meter}@1mo": amount for meter, amount in meters.items()}
     counters.increment_many(amounts, at=at, key=event_id, key_ttl=86_400, durable=True)
 
 

@@ -12,7 +12,7 @@ Set COUNTER_SERVERS to use nodes other than localhost:8080.
 from counter_client import Counters, escape_name
 from flask import Flask, Response, request
 
-DAILY = "@1d:400"  # one window per day, retained for 400 days
+DAILY = "@1d"  # one count per day
 
 app = Flask(__name__)
 counters = Counters()
@@ -30,10 +30,10 @@ def count_view(response: Response) -> Response:
 @app.get("/stats")
 def stats() -> dict[str, object]:
     """Return the last seven days' total and their ten most viewed pages."""
-    views.flush()
-    top = counters.top("views/", limit=10, last=7)
+    views.flush()  # this worker's latest views; the other workers send theirs within a second
+    top = counters.top("views/", limit=10, last=7, fresh="active")
     return {
-        "total": counters.sum("views/", last=7).total,
+        "total": counters.sum("views/", last=7, fresh="active").total,
         "pages": {name.removeprefix("views").removesuffix(DAILY): count for name, count in top},
     }
 

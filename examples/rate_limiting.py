@@ -27,12 +27,11 @@ async def enforce_limit(request: Request) -> None:
     try:
         if await limiter.hit(LIMIT, visitor):
             return
+        window = await limiter.get_window_stats(LIMIT, visitor)
     except CounterError as error:
         logging.warning("rate limiter unavailable, admitting the request: %s", error)
         return
-    # Windows are aligned to the Unix epoch, so the limit resets at the next multiple.
-    window_s = LIMIT.get_expiry()
-    retry_after = math.ceil(window_s - time.time() % window_s)
+    retry_after = max(1, math.ceil(window.reset_time - time.time()))
     raise HTTPException(429, f"limited to {LIMIT}", {"Retry-After": str(retry_after)})
 
 
