@@ -9,12 +9,13 @@
 #         counter-server --host :: --secret-file /secret --peers box1:8080,box2:8080,box3:8080
 #
 # To keep counts across a full cluster restart, add `-v counter:/data` before the image name and
-# `--data /data/counter.db` after it.
+# `--data /data/counter.db` after it. Options can also be variables, as in -e COUNTER_PORT=9000.
 
 FROM python:3.13.18-slim-bookworm
 
 COPY . /src
-RUN pip install --no-cache-dir --root-user-action=ignore /src && rm -rf /src
+# tzdata is for --time-zone.
+RUN pip install --no-cache-dir --root-user-action=ignore /src tzdata && rm -rf /src
 
 # Run unprivileged. /data is group-writable so that any --user in this group can use a new volume.
 RUN install -d -m 0770 -g 65532 /data
@@ -24,9 +25,9 @@ EXPOSE 8080
 # PID 1 discards signals that have no handler, so block SIGTERM until the node has installed one.
 ENTRYPOINT ["env", "--block-signal=TERM", "python", "-m", "counter_server"]
 
-# The check reads the port and TLS options from PID 1's command line. Swarm restarts unhealthy
-# containers, so tolerate five minutes of failed checks: a traffic spike must not restart every
-# node at once.
+# The check reads the port and TLS options from PID 1's command line and from the environment. Swarm
+# restarts unhealthy containers, so tolerate five minutes of failed checks: a traffic spike must not
+# restart every node at once.
 HEALTHCHECK --interval=30s --timeout=10s --start-period=60s --retries=10 CMD xargs -0 sh -c \
     'until [ "$1" = counter_server ]; do shift; done; shift; python -m counter_server check "$@"' \
     sh < /proc/1/cmdline

@@ -32,32 +32,35 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} peers, but more nodes are running."
 
+      # The number falls whenever the peer confirms anything.
       - alert: CounterIncrementsUnconfirmed
         expr: >
-          counter_peer_unconfirmed_increments
-          > on (job, instance) group_left () increase(counter_increments_total[5m])
-        for: 2m
+          min_over_time(counter_peer_unconfirmed_increments[5m]) > 0
+          and resets(counter_peer_unconfirmed_increments[5m]) == 0
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.address }} is {{ $value }} increments behind {{ $labels.instance }}."
 
-      - alert: CounterMessagesFail
-        expr: >
-          rate(counter_gossip_messages_failed_total[5m])
-          > 0.1 * rate(counter_gossip_messages_sent_total[5m])
+      # A crash fails a few syncs, but only until the node is declared dead.
+      - alert: CounterSyncsFail
+        expr: increase(counter_syncs_failed_total[3m]) > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "Requests from {{ $labels.instance }} to live peers are failing."}
+        annotations: {summary: "{{ $labels.instance }} keeps failing to sync with a live peer."}
 
       - alert: CounterMessagesRefused
-        expr: increase(counter_gossip_messages_refused_total[5m]) > 0
+        expr: increase(counter_http_requests_total{route=~"/internal/.*", status=~"4.."}[5m]) > 0
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is rejecting peer requests."}
 
+      # A series begins with its first error, which rate() alone would miss.
       - alert: CounterRequestsFail
         expr: >
-          sum by (job, instance, status)
-          (rate(counter_http_requests_total{route!="/readyz", status=~"500|503|507"}[5m])) > 0
+          sum by (job, instance, status) (
+          rate(counter_http_requests_total{route!="/readyz", status=~"500|503|507"}[5m]) > 0
+          or counter_http_requests_total{route!="/readyz", status=~"500|503|507"}
+          unless counter_http_requests_total offset 5m)
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is returning {{ $labels.status }}."}
@@ -83,12 +86,8 @@ groups:
           "limit", "--max-counters", "", "")
           or label_replace(counter_windows / counter_windows_limit,
           "limit", "--max-windows", "", "")
-          or label_replace(counter_tombstones / counter_tombstones_limit,
-          "limit", "--max-tombstones", "", "")
           or label_replace(counter_idempotency_keys / counter_idempotency_keys_limit,
-          "limit", "--max-idempotency-keys", "", "")
-          or label_replace(process_open_fds{job="counter"} / process_max_fds,
-          "limit", "open files", "", "")) > 0.8
+          "limit", "--max-idempotency-keys", "", "")) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:

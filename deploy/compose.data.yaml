@@ -3,11 +3,8 @@
 #     OWNER=$(id -u) docker compose -f deploy/compose.yaml -f deploy/compose.data.yaml up --build
 
 x-node: &node
-  command:
-    - "--host=::"
-    - --secret-file=/run/secrets/counter
-    - --peers=node1:8080,node2:8080,node3:8080
-    - --data=/data/counter.db
+  environment:
+    COUNTER_DATA: /data/counter.db
 
 services:
   node1:

@@ -1,7 +1,7 @@
 # Adds TLS and tokens to compose.yaml. Put these files in deploy/:
 #
 #     ca.crt              your CA certificate
-#     node.crt, node.key  a certificate for the names node1, node2, node3 and localhost
+#     node.crt, node.key  a certificate from that CA for the name localhost
 #     tokens              client tokens
 #
 # docs/operations.md shows how to create them. From the project root:
@@ -10,14 +10,11 @@
 #     OWNER=$(id -u) docker compose -f deploy/compose.yaml -f deploy/compose.tls.yaml up --build
 
 x-node: &node
-  command:
-    - "--host=::"
-    - --secret-file=/run/secrets/counter
-    - --peers=node1:8080,node2:8080,node3:8080
-    - --tls-cert=/run/secrets/node.crt
-    - --tls-key=/run/secrets/node.key
-    - --tls-ca=/run/secrets/ca.crt
-    - --token-file=/run/secrets/tokens
+  environment:
+    COUNTER_TLS_CERT: /run/secrets/node.crt
+    COUNTER_TLS_KEY: /run/secrets/node.key
+    COUNTER_TLS_CA: /run/secrets/ca.crt
+    COUNTER_TOKEN_FILE: /run/secrets/tokens
   secrets: [counter, node.crt, node.key, ca.crt, tokens]
 
 services:

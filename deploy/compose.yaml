@@ -10,10 +10,10 @@ x-node: &node
     context: ..
     dockerfile: deploy/Dockerfile
   image: counter-server
-  command:
-    - "--host=::"
-    - --secret-file=/run/secrets/counter
-    - --peers=node1:8080,node2:8080,node3:8080
+  environment:
+    COUNTER_HOST: "::"
+    COUNTER_SECRET_FILE: /run/secrets/counter
+    COUNTER_PEERS: node1:8080,node2:8080,node3:8080
   # The mounted secret keeps its owner and mode from the host.
   user: ${OWNER:-1000}:65532
   secrets: [counter]

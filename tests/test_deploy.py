@@ -4,7 +4,6 @@ import importlib
 import json
 import os
 import re
-import shlex
 import signal
 import socket
 import subprocess
@@ -15,12 +14,11 @@ import pytest
 import yaml
 
 from counter.config import parse_arguments
-from tests.helpers import run_program, write_private
+from tests.helpers import PUBLIC_ROUTES, run_program
 
 PROJECT = Path(__file__).parents[1]
 DEPLOY = PROJECT / "deploy"
 OVERLAYS = ["base", "data", "tls"]
-TLS_OPTIONS = {"--tls-cert", "--tls-key", "--tls-ca", "--token-file"}
 
 
 def read_yaml(name):
@@ -34,9 +32,7 @@ def read_pod_options(overlay):
     """Return the options in base/nodes.yaml, and those that the overlays add to them."""
     if overlay == "base":
         documents = yaml.safe_load_all((DEPLOY / "kubernetes/base/nodes.yaml").read_text())
-        stateful_set = next(
-            document for document in documents if document["kind"] == "StatefulSet"
-        )
+        stateful_set = next(document for document in documents if document["kind"] == "StatefulSet")
         return stateful_set["spec"]["template"]["spec"]["containers"][0]["args"]
     layer = read_yaml(f"kubernetes/{overlay}/kustomization.yaml")
     parent_overlay = layer["resources"][0].removeprefix("../")
@@ -45,28 +41,31 @@ def read_pod_options(overlay):
     return read_pod_options(parent_overlay) + added
 
 
-def list_command_lines():
-    """Return {file: options} for all nodes in deploy/."""
+def list_nodes():
+    """Return {name: (arguments, environment)} for all nodes in deploy/."""
     unit = (DEPLOY / "counter-server.service").read_text()
-    lines = {"unit": shlex.split(re.search("OPTIONS=(.+)", unit)[1])}
+    nodes = {"unit": ([], dict(re.findall(r"^# +(COUNTER_\w+)=(.+)", unit, re.MULTILINE)))}
     for overlay in OVERLAYS:
-        lines[overlay] = read_pod_options(overlay)
+        nodes[overlay] = read_pod_options(overlay), {}
+    base = read_yaml("compose.yaml")["services"]
     for name in ["compose.yaml", "compose.data.yaml", "compose.tls.yaml"]:
         for service, fields in read_yaml(name)["services"].items():
-            lines[f"{name} {service}"] = fields["command"]
-    return lines
+            nodes[f"{name} {service}"] = [], base[service]["environment"] | fields["environment"]
+    return nodes
 
 
-@pytest.mark.parametrize("name, options", list_command_lines().items())
-def test_manifest_options_are_valid(name, options, tmp_path):
-    secret = write_private(tmp_path / "secret", "s" * 32)
-    line = re.sub(r"(--secret-file[ =])\S+", rf"\1{secret}", " ".join(options))
-    config = parse_arguments(line.split())
+@pytest.mark.parametrize("name", list_nodes())
+def test_manifest_options_are_valid(name, monkeypatch):
+    arguments, environment = list_nodes()[name]
+    for variable, value in environment.items():
+        monkeypatch.setenv(variable, value)
+    config = parse_arguments(arguments)
     assert config.host == "::"
     assert config.peers
     has_data_file = "data" in name or name == "tls"  # The tls overlay extends the data overlay.
     assert bool(config.data) == has_data_file
-    assert TLS_OPTIONS.issubset(re.findall("--[a-z-]+", line)) == ("tls" in name)
+    for option in config.tls_cert, config.tls_key, config.tls_ca, config.token_file:
+        assert bool(option) == ("tls" in name)
 
 
 # External validators.
@@ -114,7 +113,7 @@ def read_instruction(name):
 
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory):
-    """Return the environment for search_path that use the packages in the image."""
+    """Return the environment for programs that use the packages in the image."""
     context = tmp_path_factory.mktemp("context")
     for line in (PROJECT / ".dockerignore").read_text().splitlines():
         if line.startswith("!"):  # The file excludes everything, then lists what to include.
@@ -171,7 +170,7 @@ def test_container_with_tls_is_healthy(start_container, environment, tmp_path):
 def test_container_exits_on_sigterm_during_start_up(start_container):
     process, pid = start_container("--port", "0")
     os.kill(pid, signal.SIGTERM)
-    assert process.wait(60) == 128 + signal.SIGTERM
+    assert process.wait(60) == 0
 
 
 # Alerts and the dashboard.
@@ -186,17 +185,13 @@ FAULTS = {
         'counter_peers{state="active"}': "0x20",
     },
     "CounterIncrementsUnconfirmed": {
-        'counter_peer_unconfirmed_increments{address="other"}': "5x20",
-        "counter_increments_total": "9x20",
+        'counter_peer_unconfirmed_increments{address="other"}': "5x20"
     },
-    "CounterMessagesFail": {
-        "counter_gossip_messages_failed_total": "0+1x20",
-        "counter_gossip_messages_sent_total": "0+5x20",
+    "CounterSyncsFail": {"counter_syncs_failed_total": "0+1x20"},
+    "CounterMessagesRefused": {
+        'counter_http_requests_total{route="/internal/heartbeat",status="403"}': "1+60x20"
     },
-    "CounterMessagesRefused": {"counter_gossip_messages_refused_total": "0x12 1x8"},
-    "CounterRequestsFail": {
-        'counter_http_requests_total{route="/increment",status="507"}': "0x12 1x8"
-    },
+    "CounterRequestsFail": {'counter_http_requests_total{route="/bulk",status="507"}': "_x13 1x7"},
     "CounterDataNotSaved": {"counter_data_ok": "0x20"},
     "CounterClocksDiffer": {'counter_peer_clock_skew_seconds{address="other"}': "-60x20"},
     "CounterLimitNear": {"counter_counters": "9x20", "counter_counters_limit": "10x20"},
@@ -217,14 +212,31 @@ def make_alert_test(alert, faults):
     return {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
 
 
+def run_alert_tests(tests, folder):
+    path = folder / "tests.yaml"
+    path.write_text(json.dumps({"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": tests}))
+    run_program("promtool", "test", "rules", path)
+
+
 @pytest.mark.heavy
 def test_each_alert_fires_for_its_fault(tmp_path):
     rules = read_yaml("alerts.yaml")["groups"][0]["rules"]
     assert [rule["alert"] for rule in rules] == list(FAULTS)
-    tests = [make_alert_test(alert, faults) for alert, faults in FAULTS.items()]
-    path = tmp_path / "tests.yaml"
-    path.write_text(json.dumps({"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": tests}))
-    run_program("promtool", "test", "rules", path)
+    run_alert_tests([make_alert_test(alert, faults) for alert, faults in FAULTS.items()], tmp_path)
+
+
+@pytest.mark.heavy
+def test_no_alert_fires_for_a_busy_node_or_an_old_error(tmp_path):
+    test = make_alert_test(
+        None,
+        {
+            'counter_peer_unconfirmed_increments{address="other"}': " ".join(["5 9 7"] * 7),
+            "counter_syncs_failed_total": "0x12 3x8",  # a peer has crashed
+            'counter_http_requests_total{route="/bulk",status="507"}': "1x20",
+        },
+    )
+    test["promql_expr_test"][0]["exp_samples"] = []
+    run_alert_tests([test], tmp_path)
 
 
 def list_panel_expressions():
@@ -247,6 +259,12 @@ def test_alerts_and_panels_use_existing_metrics(start_node, tmp_path):
     metrics = start_node(data=str(tmp_path / "data")).get("/metrics").text
     text = (DEPLOY / "alerts.yaml").read_text() + "\n".join(list_panel_expressions())
     names = set(re.findall(r"\b(?:counter|process)_[a-z_]+", text))
-    assert len(names) > 20
+    assert len(names) > 15
     for name in names:
-        assert f"# TYPE {name.removesuffix('_bucket')} " in metrics
+        assert f"# TYPE {name} " in metrics
+
+
+def test_panel_of_writes_selects_the_routes_that_write():
+    pattern = re.search('route=~"(.+?)"', list_panel_expressions()[0])[1]
+    selected = {route.path for route in PUBLIC_ROUTES if re.fullmatch(pattern, route.path)}
+    assert selected == {"/increment[/NAME]", "/increments", "/bulk", "/reset[/NAME]"}

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from counter import __version__
 from tests.certificates import make_authority, make_certificate
-from tests.helpers import PROGRAM, run_program, wait_until
+from tests.helpers import PROGRAM, Client, run_program, wait_until
 
 pytestmark = pytest.mark.heavy
 
@@ -27,7 +28,9 @@ def checkout(tmp_path, monkeypatch):
 
 
 def test_uv_runs_the_script(checkout):
-    assert "counter_server.py 3." in run_program("uv", "run", "counter_server.py", "--version")
+    assert f"counter_server.py {__version__}" in run_program(
+        "uv", "run", "counter_server.py", "--version"
+    )
 
 
 def read_advice(*command):
@@ -45,7 +48,18 @@ def test_advice_in_a_virtual_environment_works(checkout):
 
 def test_advice_in_an_environment_of_uv_works(checkout):
     run_program("uv", "venv")
-    run_program(*read_advice(".venv/bin/python", "counter_server.py"), "--version")
+    command = [".venv/bin/python", "counter_server.py", "--version"]
+    run_program(*read_advice(*command), "--python", ".venv")
+    run_program(*command)
+
+
+def test_installed_command_runs_a_node_with_its_dashboard(checkout, start_process, tmp_path):
+    run_program(sys.executable, "-m", "venv", tmp_path / "installed")
+    run_program(tmp_path / "installed/bin/pip", "install", ".")
+    node = start_process(program=[tmp_path / "installed/bin/counter-server"]).client
+    assert node.post("/increment").json()["count"] == 1
+    for path in "/dashboard/main.js", "/openapi.json":
+        assert node.get(path).ok
 
 
 @pytest.mark.parametrize("project", [".", "./client"])
@@ -76,34 +90,16 @@ def program(request, tmp_path_factory):
     return ("env", f"PYTHONPATH={folder}", sys.executable, PROGRAM)
 
 
-@pytest.fixture
-def start_with_tls(program, start_process, tmp_path):
-    """A function that starts a node whose certificate is for the given hosts."""
+def test_peers_connect_over_tls_whatever_names_their_certificates_have(
+    program, start_process, tmp_path
+):
     make_authority(tmp_path)
-
-    def start(name, hosts, *arguments):
-        make_certificate(tmp_path, name, hosts=hosts)
-        files = {"cert": f"{name}.crt", "key": f"{name}.key", "ca": "ca.crt"}
-        options = [f"--tls-{option}={tmp_path / file}" for option, file in files.items()]
-        process = start_process(*options, *arguments, scheme="https", program=program)
-        process.client.verify = str(tmp_path / "ca.crt")
-        return process
-
-    return start
-
-
-def test_peers_connect_by_ip_address_over_tls(start_with_tls):
-    seed = start_with_tls("seed", "IP:127.0.0.1")
-    peer = start_with_tls("peer", "IP:127.0.0.1", "--peers", seed.client.address)
-    wait_until(lambda: peer.client.get("/readyz").ok)
-    assert peer.client.post("/increment?acks=2&timeout=60").json()["acks"] == 2
-
-
-@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_certificate_for_another_host_is_rejected(start_with_tls, host):
-    seed = start_with_tls("localhost", "DNS:other.example,IP:127.0.0.2")
-    address = seed.client.address.replace("127.0.0.1", host)
-    peer = start_with_tls("peer", "IP:127.0.0.1", "--peers", address)
-    peer.read_log_until("doesn't match")
-    assert peer.client.get("/readyz").status_code == 503
-    assert not peer.client.list_active_peers()
+    make_certificate(tmp_path, "node", hosts="DNS:localhost")
+    files = {"cert": "node.crt", "key": "node.key", "ca": "ca.crt"}
+    options = [f"--tls-{option}={tmp_path / file}" for option, file in files.items()]
+    seed = start_process(*options, program=program)
+    peer = start_process(*options, "--peers", seed.client.address, program=program)
+    with Client(peer.client.address.replace("127.0.0.1", "localhost"), "https") as client:
+        client.verify = str(tmp_path / "ca.crt")
+        wait_until(lambda: client.get("/readyz").ok)
+        assert client.post("/increment?acks=2&timeout=60").json()["acks"] == 2

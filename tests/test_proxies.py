@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import threading
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -19,9 +20,9 @@ from tests.helpers import DEADLINE_S, PROGRAM, Client, require_program, wait_unt
 pytestmark = pytest.mark.heavy
 
 DEPLOY = PROGRAM.parent / "deploy"
-TOKENS = "write owner\ncount - views/@1d:400\nread - views/"
+TOKENS = "write owner\ncount - views/@1d\nread - views/"
 OWNER = {"Authorization": "Bearer owner"}
-NAMES = [f"views/{number}@1d:400" for number in range(20)]  # enough to reach every node
+NAMES = [f"views/{number}@1d" for number in range(20)]  # enough to reach every node
 
 
 def find_free_port():
@@ -146,7 +147,7 @@ def test_rolling_restart_loses_no_request(proxy, cluster, recipe):
 def test_every_spelling_of_a_name_reaches_the_same_node(proxy):
     replicas = set()
     for page in range(20):
-        spellings = [f"a/{page}@1d", f"a%2F{page}%401d", f"a/{page}@24h:60", f"a/{page}@1d?max=9"]
+        spellings = [f"a/{page}@1d", f"a%2F{page}%401d", f"a/{page}@1d?max=9"]
         responses = [proxy.post(f"/increment/{name}", headers=OWNER) for name in spellings]
         [replica] = {response.json()["id"][:18] for response in responses}
         replicas.add(replica)
@@ -163,6 +164,12 @@ def test_anonymous_and_other_writes_reach_the_same_node(proxy):
 def test_names_arrive_unchanged(proxy, name):
     response = proxy.post(f"/increment/{name}", headers=OWNER)
     assert response.json()["name"] == name.replace("%25", "%")
+
+
+def test_batches_and_bulk_writes_are_counted(proxy):
+    assert proxy.post("/increments", json={NAMES[0]: 2}, headers=OWNER).ok
+    assert proxy.post("/bulk", json=[[NAMES[1], None, 3]], headers=OWNER).ok
+    assert count_views(proxy) == 5
 
 
 def test_oversized_body_is_rejected(start_proxy, node):
@@ -193,13 +200,13 @@ DISGUISES = [
 def test_peer_endpoints_and_metrics_are_out_of_reach(start_proxy, node):
     """This node has neither tokens nor a secret, so only the proxy protects it."""
     proxy = start_proxy([node.address] * 3)
-    paths = ["internal/pull", "%69nternal/pull", "internal%2fpull", "metrics", "%6detrics"]
+    paths = ["internal/sync", "%69nternal/sync", "internal%2fsync", "metrics", "%6detrics"]
     for path in [*paths, "METRICS"]:
         for disguise in [*DISGUISES, "x:http://localhost/{}"]:
             # requests would normalize these targets before sending them.
             connection = http.client.HTTPConnection(proxy.address, timeout=DEADLINE_S)
             with contextlib.closing(connection):
-                connection.request("POST" if "pull" in path else "GET", disguise.format(path))
+                connection.request("POST" if "sync" in path else "GET", disguise.format(path))
                 assert connection.getresponse().status in (400, 403, 404, 405)
     served = r'requests_total\{route="/(internal|metrics).*\} [1-9]'
     assert not re.search(served, node.get("/metrics").text)
@@ -257,10 +264,13 @@ def list_keys(writes):
 @pytest.mark.parametrize("first_status", [503, None])
 def test_write_is_retried_with_one_generated_key(start_faulty_proxy, first_status):
     proxy, writes = start_faulty_proxy(first_status)
+    started_at = time.time()
     assert proxy.post("/increment", headers=OWNER).ok
     key = writes[0]["Idempotency-Key"]
     assert key
     assert list_keys(writes) == [(key, "60")] * 2
+    [first_attempt] = {headers["Idempotency-Time"] for headers in writes}
+    assert started_at - 1 <= float(first_attempt) <= time.time()
 
 
 @pytest.mark.parametrize("ttl", ["86400", None])
@@ -268,6 +278,7 @@ def test_clients_own_key_keeps_its_ttl(start_faulty_proxy, ttl):
     proxy, writes = start_faulty_proxy(None)
     assert proxy.post("/increment", headers={"Idempotency-Key": "k", "Idempotency-TTL": ttl}).ok
     assert list_keys(writes) == [("k", ttl)] * 2
+    assert "Idempotency-Time" not in writes[0]
 
 
 def test_anonymous_write_is_retried_without_a_key_after_a_503(start_faulty_proxy):

@@ -1,9 +1,13 @@
 """GET /metrics, in Prometheus's text format."""
 
+import contextlib
 import json
+import mmap
+import time
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 
+from counter import __version__
 from counter.api.access import Grant
 from counter.api.monitor import Monitor
 from counter.api.router import Request
@@ -16,6 +20,7 @@ from counter.process.clock import Clock
 from counter.store.store import Store
 
 MAX_VALUES = 1000
+STARTED_AT = time.time()
 
 Samples = dict[str, float]  # by their labels, such as '{state="dead"}'
 Metric = tuple[str, str, Samples]  # with a name and a description
@@ -38,13 +43,14 @@ class Metrics:
         lines = []
         for name, description, samples in self._collect(request.grant):
             kind = "counter" if name.endswith("_total") else "gauge"
-            lines += [f"# HELP counter_{name} {description}\n", f"# TYPE counter_{name} {kind}\n"]
-            for labels, value in samples.items():
-                lines.append(f"counter_{name}{labels} {value}\n")
+            name = name if name.startswith("process_") else f"counter_{name}"
+            lines += [f"# HELP {name} {description}\n", f"# TYPE {name} {kind}\n"]
+            lines += [f"{name}{labels} {value}\n" for labels, value in samples.items()]
         content_type = "text/plain; version=0.0.4; charset=utf-8"
         return Response("".join(lines).encode(), content_type=content_type)
 
     def _collect(self, grant: Grant) -> Iterator[Metric]:
+        yield from _process_metrics()
         yield from self._usage_metrics()
         yield from self._peer_metrics()
         responses: Samples = {
@@ -79,13 +85,22 @@ class Metrics:
         unconfirmed: Samples = {}
         skews: Samples = {}
         for peer in active:
-            labels = _labels(peer=peer.member.address)
+            labels = _labels(address=peer.member.address)
             unconfirmed[labels] = self.store.ownership.estimate_unconfirmed(peer.vector)
             skews[labels] = peer.skew_s
         yield "peers", "Peers, by state.", states
         yield "syncs_failed_total", "Syncs that were given up.", {"": self.peers.failed_syncs}
         yield "peer_unconfirmed_increments", "Our increments that a peer lacks.", unconfirmed
         yield "peer_clock_skew_seconds", "How far a peer's clock is ahead of ours.", skews
+
+
+def _process_metrics() -> Iterator[Metric]:
+    yield "build_info", "The version of this node.", {_labels(version=__version__): 1}
+    yield "process_start_time_seconds", "Unix time of the start.", {"": STARTED_AT}
+    yield "process_cpu_seconds_total", "User and system time.", {"": time.process_time()}
+    with contextlib.suppress(OSError), open("/proc/self/statm") as pages:  # only Linux has it
+        size = int(pages.read().split()[1]) * mmap.PAGESIZE
+        yield "process_resident_memory_bytes", "Memory in use.", {"": size}
 
 
 def _labels(**labels: object) -> str:

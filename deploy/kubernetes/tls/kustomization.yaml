@@ -1,11 +1,12 @@
-# Adds TLS and tokens to ../data. The certificate must cover counter-nodes (used by peers) and
-# counter (used by clients). docs/operations.md shows how to create these files:
+# Adds TLS and tokens to ../data. The certificate must cover the name that clients use, such as
+# counter. docs/operations.md shows how to create these files:
 #
 #     kubectl create secret generic counter --from-file=secret --from-file=tokens \
 #         --from-file=ca.crt --from-file=node.crt --from-file=node.key
 #     kubectl apply -k deploy/kubernetes/tls
 #
-# An updated secret reaches the pods within two minutes. Then reload it:
+# An updated secret reaches the pods within two minutes. A renewed certificate, too, takes effect only
+# when you reload it:
 #
 #     for pod in counter-0 counter-1 counter-2; do kubectl exec $pod -- sh -c 'kill -HUP 1'; done
 

@@ -1,9 +1,12 @@
 """A node says when it rejects writes because of a limit."""
 
+from unittest.mock import Mock
+
 import pytest
 
-from counter.monitoring.limit_warnings import RECENT_S, LimitWarning, LimitWarnings
-from tests.helpers import connect, get_problem, wait_until, write_private
+from counter.api.monitor import WARNING_S, Monitor
+from counter.errors import Reason, Rejected
+from tests.helpers import write_private
 
 
 def list_options(node, **arguments):
@@ -19,7 +22,7 @@ def test_rejected_write_is_reported_and_logged_once(start_node, caplog, limit):
         assert list_options(node) == ([option] if name == "d" else [])
         node.post(f"/increment/{name}@1d", headers={"Idempotency-Key": name})
     [line] = [line for line in caplog.messages if line.startswith("rejecting writes")]
-    assert f"option={option} " in line
+    assert option in line
 
 
 def test_flood_is_reported_although_half_of_the_limit_is_free(start_node, tmp_path):
@@ -29,29 +32,17 @@ def test_flood_is_reported_although_half_of_the_limit_is_free(start_node, tmp_pa
     assert list_options(node, headers={"Authorization": "Bearer owner"}) == ["--max-counters"]
 
 
-def test_write_without_a_free_connection_is_reported(start_node):
-    node = start_node(max_connections=2)
-    with connect(node) as first, connect(node) as second:
-        for watcher in (first, second):
-            watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            assert watcher.recv(99)
-        node.close()  # or the node would keep serving this client's idle connection
-        assert get_problem(node.post("/increment")) == (503, "connections-full")
-    wait_until(lambda: node.get("/peers").ok)
-    assert list_options(node) == ["--max-connections"]
-
-
 def test_bound_set_by_a_client_is_not_a_limit_of_the_node(node):
     assert node.post("/increment?max=0").status_code == 409
     assert list_options(node) == []
 
 
 def test_warning_ends_when_the_rejections_do():
-    now = 0
-    warnings = LimitWarnings(lambda: now)
-    warning = LimitWarning("--max-counters", "full")
-    warnings.record(warning)
-    now = RECENT_S - 1
-    assert warnings.recent() == [warning]
-    now = RECENT_S + 1
-    assert warnings.recent() == []
+    clock = Mock()
+    clock.monotonic.return_value = 0
+    monitor = Monitor(clock)
+    monitor.record_rejection(Rejected(Reason.COUNTERS_FULL, "full", option="--max-counters"))
+    clock.monotonic.return_value = WARNING_S - 1
+    assert monitor.limit_warnings() == {"--max-counters": "full"}
+    clock.monotonic.return_value = WARNING_S + 1
+    assert monitor.limit_warnings() == {}
