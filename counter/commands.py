@@ -1,7 +1,6 @@
 """The command line: running a node, backing up its file, or checking on it."""
 
 import logging
-import os
 import sys
 import time
 from collections.abc import Callable
@@ -27,7 +26,6 @@ def run(arguments: list[str], serve: Callable[[Config], bool]) -> int:
         return check(arguments[1:])
     config = parse_arguments(arguments)
     logs.configure(config.log_level, config.log_format)
-    os.umask(0o077)  # other users must not read data files or backups
     try:
         if config.data and config.backup:
             back_up(config.data, config.backup)
@@ -36,12 +34,9 @@ def run(arguments: list[str], serve: Callable[[Config], bool]) -> int:
     except ConfigError as error:
         log.error("%s", error)
         return 2
-    except DataFileError as error:
+    except (DataFileError, OSError) as error:
         log.error("%s", error)
-        return error.exit_status
-    except OSError as error:
-        log.error("%s", error)
-    return 1
+        return error.exit_status if isinstance(error, DataFileError) else 1
 
 
 def check(arguments: list[str]) -> int:

@@ -120,7 +120,7 @@ def environment(tmp_path_factory):
             for path in PROJECT.glob(line.removeprefix("!")):
                 run_program("cp", "-r", path, context)
     packages = tmp_path_factory.mktemp("packages")
-    options = ["--no-deps", "--no-build-isolation", "--target", packages]
+    options = ["--no-deps", "--target", packages]
     run_program(sys.executable, "-m", "pip", "install", *options, context)
     search_path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     return {**os.environ, "PATH": search_path, "PYTHONPATH": str(packages)}

@@ -64,7 +64,7 @@ def test_installed_command_runs_a_node_with_its_dashboard(checkout, start_proces
 
 @pytest.mark.parametrize("project", [".", "./client"])
 def test_packages_include_the_license_but_no_tests(checkout, project):
-    run_program("uv", "build", "--no-build-isolation", "--python", sys.executable, project)
+    run_program("uv", "build", "--python", sys.executable, project)
     (sdist_path,) = Path(project).glob("dist/*.tar.gz")
     (wheel_path,) = Path(project).glob("dist/*.whl")  # built from the sdist
     with tarfile.open(sdist_path) as sdist, zipfile.ZipFile(wheel_path) as wheel:

@@ -1,5 +1,6 @@
 """A node says when it rejects writes because of a limit."""
 
+import re
 from unittest.mock import Mock
 
 import pytest
@@ -10,8 +11,8 @@ from tests.helpers import write_private
 
 
 def list_options(node, **arguments):
-    warnings = node.get("/peers", **arguments).json()["self"]["limit_warnings"]
-    return [warning["option"] for warning in warnings]
+    problems = node.get("/peers", **arguments).json()["self"]["problems"]
+    return re.findall("--max-[a-z-]+", " ".join(problems))
 
 
 @pytest.mark.parametrize("limit", ["max_counters", "max_windows", "max_idempotency_keys"])

@@ -35,7 +35,8 @@ class Watches:
         if len(self.connections.streams) >= math.ceil(fraction * self.connections.limit):
             raise Problem(503, "the other connections are kept for requests", "connections-full")
         self.reader.describe(request.name)  # raises now what could not be reported later
-        return Response(self._poll(request), content_type="text/event-stream")
+        headers = {"X-Accel-Buffering": "no"}  # or else nginx would hold the events back
+        return Response(self._poll(request), headers=headers, content_type="text/event-stream")
 
     def _poll(self, request: Request) -> Iterator[bytes]:
         """Yield events. Polling coalesces changes, and sees new windows and revoked tokens too."""
