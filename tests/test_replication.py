@@ -231,7 +231,7 @@ def new_store_with_every_kind_of_row():
 @pytest.mark.parametrize("path", [HEARTBEAT, SYNC])
 def test_a_fuzzed_request_is_rejected_or_can_be_passed_on(path, step, monkeypatch):
     """A message that one node merges but its peers reject would block replication forever."""
-    monkeypatch.setattr("counter.errors.crash", pytest.fail)
+    monkeypatch.setattr("os._exit", lambda _: pytest.fail("the node has ended its own process"))
     monkeypatch.setattr("counter_server.new_id", lambda: ID)
     if path == SYNC:
         original = new_sync(new_store_with_every_kind_of_row(), new_idle_node())

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from counter.cluster import readiness
 from counter.cluster.membership import Peer, PeerView
-from counter.cluster.readiness import JoinState, Obstacle
+from counter.cluster.readiness import Obstacle
 from counter.cluster.seeds import Seeds
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
@@ -82,28 +82,25 @@ class Lifecycle:
         """Wait until nothing stands in the way, and then become ready. Runs in its own thread."""
 
         def is_over() -> bool:
-            return self.is_stopping or self.find_obstacle() is None
+            return self.is_stopping or self._find_obstacle() is None
 
         while not self._progress.wait_until(is_over, self._config.join_timeout + HOLD_S):
             log.warning("not ready: reason=%s", self._describe_obstacle())
         if not self.is_stopping:
             self.become_ready()
 
-    def find_obstacle(self) -> Obstacle | None:
-        """Return why this node may still lack counts."""
-        state = JoinState(
-            # The seeds are read first, because one that responds becomes a peer.
-            seed_errors=list(self._seeds.silent().values()),
+    def _find_obstacle(self) -> Obstacle | None:
+        return readiness.find_obstacle(
+            self._config,
+            self._peers,
+            self._seeds,
             is_downloading=self._replicator.is_downloading,
-            peers=self._peers.known(),
-            has_full_copy=self._peers.has_full_copy,
             uptime_s=self.uptime_s,
         )
-        return readiness.find_obstacle(state, self._config)
 
     def _describe_obstacle(self) -> str:
         reasons = ["this node is still joining"]
-        if obstacle := self.find_obstacle():
+        if obstacle := self._find_obstacle():
             reasons.append(obstacle.value)
         reasons += [f"{address}: {error}" for address, error in self._seeds.silent().items()]
         return "; ".join(reasons)
@@ -170,4 +167,6 @@ class Lifecycle:
         self._replicator.sync_now()
         is_safe = not vector or self._progress.wait_until(is_done, self._config.drain_timeout)
         if not is_safe and not self._config.data:
-            log.warning("stopping before the peers have confirmed all counts")
+            vectors = [peer.vector for peer in self._peers.known()] or [{}]
+            lost = min(map(self._store.ownership.estimate_unconfirmed, vectors))
+            log.warning("stopping before the peers have confirmed all counts: increments=%d", lost)

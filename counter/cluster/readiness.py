@@ -1,14 +1,14 @@
-"""When a node may call itself ready, and when it may stop. These decisions are pure functions.
+"""When a node may call itself ready, and when it may stop. These functions change nothing.
 
 A rolling restart relies on both. If a node were ready while it is empty, the next one to be
 stopped could be the last that has the counts.
 """
 
 import enum
-from dataclasses import dataclass
 
 from counter.cluster.guarded_time import MAX_SKEW_S
-from counter.cluster.membership import Peer
+from counter.cluster.membership import Peer, PeerView
+from counter.cluster.seeds import Seeds
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.errors import PeerRefused
@@ -25,18 +25,9 @@ class Obstacle(enum.Enum):
     JUST_STARTED = "it is waiting to see if it is another node's seed"
 
 
-@dataclass(frozen=True, kw_only=True)
-class JoinState:
-    """What a starting node has seen so far."""
-
-    peers: list[Peer]  # a snapshot of those that are active or dead
-    seed_errors: list[Exception]  # one for each seed that has never responded
-    is_downloading: bool
-    has_full_copy: bool  # whether it has had everything that a joined peer had
-    uptime_s: float
-
-
-def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
+def find_obstacle(
+    config: Config, view: PeerView, seeds: Seeds, *, is_downloading: bool, uptime_s: float
+) -> Obstacle | None:
     """Return why a node may still lack counts. The first line that applies decides.
 
     What it has seen                                 It waits
@@ -46,25 +37,21 @@ def find_obstacle(state: JoinState, config: Config) -> Obstacle | None:
     nothing from a peer, a seed or a peer's seed     until --join-timeout
     none of these, so the cluster may be new         for one round of other nodes' seeds
     """
-    if state.has_full_copy:
+    seed_errors = seeds.silent().values()  # first, because a seed that responds becomes a peer
+    peers = view.known()
+    if view.has_full_copy:
         return None
-    if _has_counts_to_fetch(state):
-        return Obstacle.CATCHING_UP
-    if any(isinstance(error, PeerRefused) for error in state.seed_errors):
-        return Obstacle.REFUSED
-    awaits_peer = any(peer.member.has_silent_seeds or not peer.has_synced for peer in state.peers)
-    if state.seed_errors or awaits_peer:
-        has_timed_out = state.uptime_s >= config.join_timeout
-        return None if has_timed_out else Obstacle.NODE_MISSING
-    could_still_be_found = state.uptime_s < config.seed_interval + HEARTBEAT_TRAVEL_S
-    return Obstacle.JUST_STARTED if could_still_be_found else None
-
-
-def _has_counts_to_fetch(state: JoinState) -> bool:
-    if state.is_downloading:  # a slow link may be too busy for heartbeats
-        return True
     # A peer that is itself still joining may have counts too, from its data file.
-    return any(peer.has_joined or not peer.has_synced for peer in state.peers if peer.is_reachable)
+    sources = [peer for peer in peers if peer.has_joined or not peer.has_synced]
+    if is_downloading or any(peer.is_reachable for peer in sources):
+        return Obstacle.CATCHING_UP
+    if any(isinstance(error, PeerRefused) for error in seed_errors):
+        return Obstacle.REFUSED
+    if seed_errors or any(peer.member.has_silent_seeds or not peer.has_synced for peer in peers):
+        has_timed_out = uptime_s >= config.join_timeout
+        return None if has_timed_out else Obstacle.NODE_MISSING
+    could_still_be_found = uptime_s < config.seed_interval + HEARTBEAT_TRAVEL_S
+    return Obstacle.JUST_STARTED if could_still_be_found else None
 
 
 def is_clock_outvoted(active_peers: list[Peer]) -> bool:
@@ -81,4 +68,5 @@ def is_safe_to_stop(peers: list[Peer], own_vector: Vector, since: float) -> bool
     """
     running = [peer for peer in peers if peer.was_pulled_since(since) or peer.heard_at >= since]
     has_a_copy = any(covers(peer.vector, own_vector) for peer in running)
-    return has_a_copy and all(covers(p.vector, own_vector) for p in peers if p.is_reachable)
+    reachable = [peer for peer in peers if peer.is_reachable]
+    return has_a_copy and all(covers(peer.vector, own_vector) for peer in reachable)

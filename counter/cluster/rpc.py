@@ -17,7 +17,7 @@ import re
 import ssl
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, NamedTuple
 
 import requests
 import urllib3
@@ -96,7 +96,7 @@ class Message(NamedTuple):
         """Yield the lines of a request or a response."""
         rows = self.rows or []
         without_rows = self._replace(rows=[]) if rows else self
-        yield _to_json(FirstLine(message=without_rows, row_count=len(rows))).encode()
+        yield _to_json([without_rows, len(rows)]).encode()
         for start in range(0, len(rows), ROWS_PER_PAGE):
             yield from _encode_page(rows[start : start + ROWS_PER_PAGE])
 
@@ -105,18 +105,17 @@ class Message(NamedTuple):
         """Undo encode(). Raises Rejected unless the message is well formed and complete."""
         documents = map(json.loads, lines)
         try:
-            first: FirstLine = schema.parse(FirstLine, next(documents, None))
+            fields, row_count = next(documents, [None, 0])
+            message: Message = schema.parse(Message, fields)
             pages = (map(decoding.parse_row, page) for page in documents)
-            rows = list(_check_rows(pages, first.message.vector))
+            rows = list(_check_rows(pages, message.vector))
+            if len(rows) != row_count:
+                raise ValueError(f"it has {len(rows)} of its {row_count!a:.20} rows")
+            if not covers(message.vector, message.purged):
+                raise ValueError("it has purged writes that are not in its vector")
         except (ValueError, TypeError, RecursionError) as error:
             raise Invalid(f"malformed message: {error}") from None
-        if len(rows) != first.row_count:
-            raise Invalid(f"the message has {len(rows)} of its {first.row_count} rows")
-        if not covers(first.message.vector, first.message.purged):
-            raise Invalid("malformed message: it has purged writes that are not in its vector")
-        if first.message.rows is None:
-            return first.message
-        return first.message._replace(rows=rows)
+        return message if message.rows is None else message._replace(rows=rows)
 
 
 def max_plausible_seq(now: float) -> float:
@@ -125,13 +124,6 @@ def max_plausible_seq(now: float) -> float:
     Unlike a fixed limit, this one leaves room for the writes that follow a number just below it.
     """
     return 2**50 + now * 1e6
-
-
-class FirstLine(NamedTuple):
-    """A message without its rows, and their number, which shows if the rest is cut short."""
-
-    message: Message
-    row_count: int
 
 
 def _encode_page(rows: list[Row]) -> Iterator[bytes]:
@@ -177,22 +169,16 @@ Handler = Callable[[Message], Message]  # of an internal endpoint
 Transport = Callable[[requests.Session, str, str, Message, float], Message]  # PeerClient.post()
 
 
-class PeerAdapter(HTTPAdapter):
-    """A stock adapter, except that a certificate from --tls-ca may have any name.
+def new_adapter(config: Config, max_retries: urllib3.Retry | int) -> HTTPAdapter:
+    """Return an adapter that keeps a connection to each peer.
 
-    Nodes call each other by IP address, which certificates seldom name. So that CA must be your
-    own. TLS gives privacy; who is a peer is still up to the signatures.
+    Nodes call each other by IP address, which certificates seldom name. So with --tls-ca, only the
+    issuer is checked, which must be your own. Who is a peer is still up to the signatures.
     """
-
-    def __init__(self, config: Config, max_retries: urllib3.Retry | int) -> None:
-        self._has_own_ca = config.tls_ca is not None
-        super().__init__(pool_connections=MAX_PEERS, max_retries=max_retries)
-
-    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
-        """Set up urllib3's connection pools."""
-        if self._has_own_ca:
-            options["assert_hostname"] = False
-        super().init_poolmanager(*arguments, **options)
+    adapter = HTTPAdapter(pool_connections=MAX_PEERS, max_retries=max_retries)
+    if config.tls_ca:
+        adapter.poolmanager.connection_pool_kw["assert_hostname"] = False
+    return adapter
 
 
 @dataclass(frozen=True)

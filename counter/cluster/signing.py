@@ -120,14 +120,14 @@ class Signer:
         for secret in self._secrets:
             key = _derive(secret, path, settings, nonce=signature.partition(".")[0])
             if hmac.compare_digest(key.headers[SIGNATURE].encode(), signature.encode()):
-                if settings != self._encoded_settings:  # only now, so that strangers learn nothing
-                    self._compare_settings(dict(parse_qsl(settings)))
+                self._compare_settings(settings)  # only now, so that strangers learn nothing
                 return key
         if not settings:
             raise Rejected(Reason.NOT_A_PEER, f"the caller does not speak protocol {PROTOCOL}")
         raise Rejected(Reason.NOT_A_PEER, "the nodes differ in --secret-file")
 
-    def _compare_settings(self, theirs: dict[str, str]) -> None:
+    def _compare_settings(self, encoded: str) -> None:
+        theirs = dict(parse_qsl(encoded))
         for name, ours in self._settings.items():
             if theirs.get(name, "") != ours:
                 values = f"the caller has {theirs.get(name)!a:.80} and the receiver {ours!a}"

@@ -9,19 +9,17 @@ that are out of reach, and so may count their retries twice, or see deleted amou
 The decisions come first, as pure functions of a snapshot of the peers. Upkeep carries them out.
 """
 
-import logging
 import statistics
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from counter.cluster.guarded_time import GuardedClock
 from counter.cluster.membership import Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.model.retention import Policy
+from counter.process.logs import Throttle
 from counter.store.store import Store
-
-log = logging.getLogger("counter.upkeep")
 
 UPKEEP_INTERVAL_S = 5.0
 EXPIRY_GRACE_S = 60.0  # covers the skew, and requests that are under way
@@ -31,6 +29,7 @@ PULL_TIMEOUT_S = 5.0
 WINDOWS_PRESSURE = 0.25
 KEYS_PRESSURE = 0.5
 GARBAGE_PRESSURE = 0.1
+NOT_WAITING = "memory is filling up: freeing %s without waiting for absent peers"
 
 
 def read_clocks(now: float, peers: list[Peer]) -> list[float]:
@@ -79,7 +78,7 @@ class Upkeep:
     peers: PeerView
     pull_from: Callable[[list[Peer], float], list[Peer]]  # returns those that were late
     clock: GuardedClock
-    overridden: set[str] = field(default_factory=set)  # what is freed in spite of the rule
+    log: Throttle
 
     def run(self) -> None:
         """Free what can be freed. Runs every few seconds."""
@@ -107,16 +106,16 @@ class Upkeep:
     def _expire_keys(self, now: float, peers: list[Peer]) -> None:
         fullness = self.store.usage().idempotency_keys / self.config.max_idempotency_keys
         before = self._expiry_time("idempotency keys", now, peers, fullness >= KEYS_PRESSURE)
-        if fullness >= 1:  # one slow clock must not let our peers' keys pile up here
-            before = statistics.median_low(read_clocks(now, peers)) - EXPIRY_GRACE_S
+        if fullness >= 1:  # our peers' keys must not pile up here, even if one clock is slow
+            before = statistics.median_low(read_clocks(now, peers))
         if before is not None:
             self.store.collector.expire_keys(before)
 
     def _expiry_time(
         self, what: str, now: float, peers: list[Peer], is_under_pressure: bool
     ) -> float | None:
-        is_anyone_absent = not all(peer.is_reachable for peer in peers)
-        self._log_override(what, is_overriding=is_under_pressure and is_anyone_absent)
+        if is_under_pressure and not all(peer.is_reachable for peer in peers):
+            self.log.warn(NOT_WAITING, what)
         return expiry_time(now, peers, wait_for_absent=not is_under_pressure)
 
     def collect_garbage(self) -> None:
@@ -131,14 +130,7 @@ class Upkeep:
         # After this, they have our resets, and we have all that they counted before those.
         late = self.pull_from(present, PULL_TIMEOUT_S)
         is_safe = not late and is_stable(vector, before=present, after=self.peers.known())
-        self._log_override("deleted counters", is_overriding=is_under_pressure and not is_safe)
+        if is_under_pressure and not is_safe:
+            self.log.warn(NOT_WAITING, "deleted counters")
         if is_safe or is_under_pressure:
             self.store.collector.collect(stable=vector)
-
-    def _log_override(self, what: str, *, is_overriding: bool) -> None:
-        """Warn once, each time that memory pressure begins to override the rule."""
-        if not is_overriding:
-            self.overridden.discard(what)
-        elif what not in self.overridden:
-            self.overridden.add(what)
-            log.warning("memory is filling up: freeing %s without waiting for absent peers", what)

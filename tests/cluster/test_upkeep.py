@@ -1,5 +1,6 @@
 """A node frees something only when the other members can no longer need it."""
 
+import logging
 import threading
 
 import pytest
@@ -7,7 +8,9 @@ import pytest
 from counter.cluster.guarded_time import JUMP_GUARD_S, GuardedClock
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
+from counter.crdt.idempotency import Key
 from counter.crdt.table import new_id
+from counter.process.logs import Throttle
 from counter.store.store import Store
 from peers import PeerTable
 from tests.cluster.fakes import ManualClock, new_member, new_message
@@ -23,7 +26,8 @@ class Scene:
         config, clock = Config(**options), ManualClock()
         self.store = Store(config, new_id())
         self.peers = PeerTable(new_member("h1:1"), config.peer_timeout, clock)
-        self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, GuardedClock(clock))
+        guarded, log = GuardedClock(clock), Throttle(logging.getLogger(), clock)
+        self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, guarded, log)
         self.pulled = []
 
     def add_peer(self, *, is_reachable=True, has_joined=True, skew_s=0, synced_at=NOW, keep=()):
@@ -157,6 +161,15 @@ def test_a_node_full_of_windows_goes_on_without_the_absent(caplog):
     assert scene.is_old_window_freed()
     scene.upkeep.expire()
     assert caplog.text.count("memory is filling up") == 1
+
+
+@pytest.mark.parametrize("limit, remaining", [(1, 0), (100, 1)], ids=["full", "not full"])
+def test_only_a_node_full_of_keys_frees_them_without_a_grace_period(limit, remaining):
+    scene = Scene(max_idempotency_keys=limit)
+    scene.add_peer()
+    add(scene.store, "a", now=NOW - 10, key=Key("digest", "request", ttl_s=1))
+    scene.upkeep.expire()
+    assert scene.store.usage().idempotency_keys == remaining
 
 
 # The guarded time
