@@ -15,7 +15,7 @@ from functools import partial
 import requests
 from processes import HOST, ROOT, Server
 
-WINDOWED_NAME = "views/blog/some-post-%d@1d:400"
+WINDOWED_NAME = "views/blog/some-post-%d@1d"
 PLAIN_NAME = "views/blog/some-post-%d"
 REDIS_KEY = "views/blog/some-post-__rand_int__:2026-11-03"
 NAMES = 10_000
@@ -89,18 +89,12 @@ def wrk(
     pattern: str = WINDOWED_NAME,
     names: int = NAMES,
     query: str = "",
-    home: str = "",
     seconds: int = ROUND_S,
 ) -> Result:
-    """Send one of the kinds of request in requests.lua, cycling through `names` counters.
-
-    `home` is the replica id to put in session keys. Passing it gives each client its own thread.
-    """
-    # A session allows one request in flight, and wrk keeps script state per thread.
-    threads = clients if home else 1
-    command = ["wrk", f"-t{threads}", f"-c{clients}", f"-d{seconds}", "--timeout=30"]
+    """Send one of the kinds of request in requests.lua, cycling through `names` counters."""
+    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}", "--timeout=30"]
     command += ["-s", "benchmarks/requests.lua", server.url]
-    command += ["--", kind, pattern, str(names), query, secrets.token_hex(12), home]
+    command += ["--", kind, pattern, str(names), query, secrets.token_hex(12)]
     output = subprocess.check_output(command, cwd=ROOT, text=True)
     count, duration_us, p99_us, errors = map(float, output.split("RESULT")[1].split())
     if errors:

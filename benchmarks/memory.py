@@ -1,62 +1,102 @@
-"""Measures the growth of a server's resident memory per window, beside Redis."""
+"""Measures the growth of a server's resident memory, beside Redis."""
 
-import time
+import http.client
+from contextlib import ExitStack, closing
 from datetime import date, datetime, timedelta, timezone
 
-from loads import PLAIN_NAME, WINDOWED_NAME, Table, redis_server, write
+from loads import PLAIN_NAME, WINDOWED_NAME, Table, redis_server, write, wrk
 from processes import HOST, run_cluster, synchronize
 from redis import Redis
 
-PAGES = 1000
-DAYS = 100
+COUNTERS = 50_000
+KEYS = 30_000
+CONNECTIONS = 500
+WINDOWS = 100_000
 AMOUNT = 300  # CPython shares the integers up to 256, which would hide their cost
 TTL = timedelta(days=400)
+# The days on which a counter is written, by their age. A row holds up to 32 consecutive windows.
+PATTERNS = {"Every day": range(200), "One day in 40": range(0, 400, 40)}
 
 
-def measure() -> Table:
+def measure_windows() -> Table:
     """Return the bytes per window for each way of storing daily counts."""
+    table: Table = {}
+    for column, ages in PATTERNS.items():
+        days, pages = days_ago(ages), WINDOWS // len(ages)
+        sizes = {
+            "counter-server, one writer": node_growth(days, pages, writers=1),
+            "counter-server, three writers": node_growth(days, pages, writers=3),
+            "Redis, a key per window": redis_growth(days, pages, use_hashes=False),
+            "Redis, a hash per counter": redis_growth(days, pages, use_hashes=True),
+        }
+        for name, size in sizes.items():
+            table.setdefault(name, {})[column] = round(size / WINDOWS)
+    return table
+
+
+def measure_others() -> Table:
+    """Return the bytes for each of the other things that a node holds."""
+    today = days_ago(range(1))
+    with run_cluster(1) as [node]:
+        idle = node.resident_bytes()
     sizes = {
-        "counter-server, one writer": node_growth(writers=1),
-        "counter-server, three writers": node_growth(writers=3),
-        "Redis, a key per window": redis_growth(use_hashes=False),
-        "Redis, a hash per counter": redis_growth(use_hashes=True),
+        "Empty node": idle,
+        "Counter, one writer": node_growth(today, COUNTERS, writers=1) / COUNTERS,
+        "Counter, three writers": node_growth(today, COUNTERS, writers=3) / COUNTERS,
+        "Idempotency key": bytes_per_key(),
+        "Connection": bytes_per_connection(),
     }
-    return {name: {"Bytes per window": round(size / PAGES / DAYS)} for name, size in sizes.items()}
+    return {name: {"Bytes": round(size)} for name, size in sizes.items()}
 
 
-def recent_days(count: int) -> list[date]:
-    """Return the last `count` days in UTC, ending with today."""
+def days_ago(ages: range) -> list[date]:
+    """Return the days in UTC that have these ages, oldest first."""
     today = datetime.now(timezone.utc).date()
-    return [today - timedelta(age) for age in reversed(range(count))]
+    return [today - timedelta(age) for age in reversed(ages)]
 
 
-def node_growth(writers: int) -> float:
+def node_growth(days: list[date], pages: int, writers: int) -> float:
     """Return the bytes by which a node grows when every node increments every window."""
-    amounts = {WINDOWED_NAME % page: AMOUNT for page in range(PAGES)}
+    amounts = {WINDOWED_NAME % page: AMOUNT for page in range(pages)}
     with run_cluster(writers) as nodes:
-        before = nodes[0].metrics()["process_resident_memory_bytes"]
-        for day in recent_days(DAYS):
+        before = nodes[0].resident_bytes()
+        for day in days:
             for node in nodes:
                 write(node, amounts, at=day, acks=writers, timeout=60)
         synchronize(nodes)
-        return nodes[0].metrics()["process_resident_memory_bytes"] - before
+        return nodes[0].resident_bytes() - before
 
 
-def redis_growth(use_hashes: bool) -> float:
+def bytes_per_key() -> float:
+    """Return a node's growth per key, when all requests are for the same few counters."""
+    with run_cluster(1) as [node]:
+        before = node.resident_bytes()
+        while (keys := node.metrics()["counter_idempotency_keys"]) < KEYS:
+            wrk(node, clients=1, kind="key", names=100)
+        return (node.resident_bytes() - before) / keys
+
+
+def bytes_per_connection() -> float:
+    """Return a node's growth per connection that stays open after a request."""
+    with run_cluster(1) as [node], ExitStack() as stack:
+        before = node.resident_bytes()
+        for _ in range(CONNECTIONS):
+            connection = stack.enter_context(closing(http.client.HTTPConnection(HOST, node.port)))
+            connection.request("POST", "/increment")
+            connection.getresponse().read()
+        return (node.resident_bytes() - before) / CONNECTIONS
+
+
+def redis_growth(days: list[date], pages: int, use_hashes: bool) -> float:
     """Return the bytes by which Redis grows when it holds the same counts, with a TTL."""
     with redis_server() as server, Redis(HOST, server.port) as redis:
-
-        def resident_bytes() -> int:
-            time.sleep(0.3)  # Redis samples this figure every 100 ms
-            return redis.info("memory")["used_memory_rss"]
-
-        before = resident_bytes()
-        for day in recent_days(DAYS):
+        before = server.resident_bytes()
+        for day in days:
             with redis.pipeline(transaction=False) as pipeline:
-                for name in (PLAIN_NAME % page for page in range(PAGES)):
+                for name in (PLAIN_NAME % page for page in range(pages)):
                     if use_hashes:
                         pipeline.hincrby(name, str(day), AMOUNT).expire(name, TTL)
                     else:
                         pipeline.set(f"{name}:{day}", AMOUNT, ex=TTL)
                 pipeline.execute()
-        return resident_bytes() - before
+        return server.resident_bytes() - before

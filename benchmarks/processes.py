@@ -85,6 +85,16 @@ class Server:
         samples = re.findall(r"^(\w+) (\S+)$", self.get("/metrics").text, re.MULTILINE)
         return {name: float(value) for name, value in samples}
 
+    def resident_bytes(self) -> int:
+        """Return the process's resident memory. Needs Linux."""
+        pages = Path(f"/proc/{self._process.pid}/statm").read_text().split()[1]
+        return int(pages) * os.sysconf("SC_PAGE_SIZE")
+
+    def cpu_seconds(self) -> float:
+        """Return the CPU time that the process has used. Needs Linux."""
+        user, system = Path(f"/proc/{self._process.pid}/stat").read_text().split()[13:15]
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
     def _is_listening(self) -> bool:
         if self._process.poll() is not None:
             raise RuntimeError(f"exited during startup: {' '.join(self._command)}")

@@ -35,7 +35,7 @@ TOKEN = {"Authorization": "Bearer owner"}
 @contextlib.contextmanager
 def run_nodes(ports: Sequence[int], folder: Path) -> Iterator[list[Server]]:
     """Run nodes with tokens and a secret, and otherwise with default options."""
-    (folder / "tokens").write_text("write owner\ncount - views/@1d:400\n")
+    (folder / "tokens").write_text("write owner\ncount - views/@1d\n")
     (folder / "secret").write_text(secrets.token_hex(32))
     command = [sys.executable, "counter_server.py"]
     command += ["--peers", ",".join(f"{HOST}:{port}" for port in ports)]
@@ -75,7 +75,7 @@ def send(port: int, headers: dict[str, str], rate: float, seconds: float) -> Cou
     with contextlib.closing(http.client.HTTPConnection(HOST, port)) as connection:
         for number in range(round(rate * seconds)):
             time.sleep(max(0, started_at + number / rate - time.monotonic()))
-            connection.request("POST", f"/increment/views/{number % PAGES}@1d:400", None, headers)
+            connection.request("POST", f"/increment/views/{number % PAGES}@1d", None, headers)
             response = connection.getresponse()
             response.read()
             statuses[response.status] += 1
@@ -99,7 +99,7 @@ def observe(nodes: Sequence[Server], seconds: float) -> None:
 
 def count_views(node: Server) -> int:
     """Return the total of all pages, even if midnight has passed."""
-    urls = [f"{node.url}/count/views/{page}@1d:400?last=2&fresh=true" for page in range(PAGES)]
+    urls = [f"{node.url}/count/views/{page}@1d?last=2&fresh=true" for page in range(PAGES)]
     return sum(requests.get(url, headers=TOKEN, timeout=30).json()["total"] for url in urls)
 
 

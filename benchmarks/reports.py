@@ -14,14 +14,14 @@ from functools import partial
 
 import requests
 from loads import WINDOWED_NAME, Result, Table, alternate, write, wrk
-from memory import recent_days
+from memory import days_ago
 from processes import Server, run_cluster
 
 COUNTERS = 5000
 DAYS = 400
 CLIENTS = 8
 ROUND_S = 3  # a round should span more than the start of a report
-OTHER_NAME = "clicks/blog/some-post-%d@1d:400"  # increments leave the reported rows unchanged
+OTHER_NAME = "clicks/blog/some-post-%d@1d"  # increments leave the reported rows unchanged
 
 # Each report as a request and as SQL.
 REPORTS = {
@@ -59,10 +59,8 @@ def measure(rounds: int) -> Table:
 
 def fill(node: Server, database: sqlite3.Connection) -> None:
     """Write the same random counts to a node and to an indexed table."""
-    database.execute(
-        "CREATE TABLE views (name, day, count, PRIMARY KEY (name, day)) WITHOUT ROWID"
-    )
-    for day in recent_days(DAYS):
+    database.execute("CREATE TABLE views (name, day, count, PRIMARY KEY (name, day)) WITHOUT ROWID")
+    for day in days_ago(range(DAYS)):
         amounts = {WINDOWED_NAME % number: random.randint(1, 1000) for number in range(COUNTERS)}
         write(node, amounts, at=day)
         rows = [(name, str(day), count) for name, count in amounts.items()]

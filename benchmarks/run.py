@@ -4,8 +4,8 @@
     pip install -e '.[test,benchmarks]'
     python benchmarks/run.py
 
-Takes about five minutes. Servers and load generators share this machine, so keep it otherwise
-idle. Each table replaces the one that has the same title in its first cell.
+Takes about eight minutes, and needs Linux. Servers and load generators share this machine, so keep
+it otherwise idle. Each table replaces the one that has the same title in its first cell.
 """
 
 import argparse
@@ -40,7 +40,6 @@ BATCHES = f"Batches of {BATCH_SIZE}"
 WAITING = "Writes that wait"
 QUIET = "Three nodes"
 REPORTS = f"Report on {reports.COUNTERS:,} counters of {reports.DAYS} days"
-MEMORY = "Storage"
 SUMMARY = "Measurement"
 
 
@@ -54,7 +53,8 @@ def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
         WAITING: partial(servers.waiting_writes, rounds),
         QUIET: servers.quiet_cluster,
         REPORTS: partial(reports.measure, rounds),
-        MEMORY: memory.measure,
+        "Bytes per window": memory.measure_windows,
+        "Other memory": memory.measure_others,
         "Call": partial(clients.measure, rounds),
     }
 
@@ -62,9 +62,7 @@ def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
 def describe_setup(rounds: int) -> Table:
     """Return what a reader needs to know to repeat this run."""
     redis = subprocess.check_output(["redis-cli", "--version"], text=True).split()[1]
-    versions = (
-        f"Python {platform.python_version()}, Redis {redis}, SQLite {sqlite3.sqlite_version}"
-    )
+    versions = f"Python {platform.python_version()}, Redis {redis}, SQLite {sqlite3.sqlite_version}"
     return {
         "Machine": {"Value": f"{platform.machine()}, {os.cpu_count()} cores"},
         "Software": {"Value": versions},
@@ -129,7 +127,7 @@ def draw_chart(tables: dict[str, Table]) -> None:
     figure.savefig(CHART, dpi=110)
 
 
-def measure_servers(rounds: int) -> None:
+def measure_servers(rounds: int, skipped: list[str]) -> None:
     """Run the benchmarks, publishing each table as soon as it is complete."""
     benchmarks = list_benchmarks(rounds)
 
@@ -143,10 +141,13 @@ def measure_servers(rounds: int) -> None:
 
     tables = {}
     for title, measure in benchmarks.items():
-        tables[title] = measure()
-        publish(PAGE, title, tables[title])
-    publish(README, SUMMARY, summarize(tables))
-    draw_chart({title: tables[title] for title in (SINGLE, BATCHES, WAITING)})
+        if not title.startswith(tuple(skipped)):
+            tables[title] = measure()
+            publish(PAGE, title, tables[title])
+    if tables.keys() >= {SINGLE, BATCHES, QUIET}:
+        publish(README, SUMMARY, summarize(tables))
+    if tables.keys() >= {SINGLE, BATCHES, WAITING}:
+        draw_chart({title: tables[title] for title in (SINGLE, BATCHES, WAITING)})
 
 
 def main() -> None:
@@ -154,6 +155,13 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--rounds", type=int, default=3, help="rounds per figure (default: 3)")
+    parser.add_argument(
+        "--skip",
+        nargs="+",
+        default=[],
+        metavar="TITLE",
+        help="leave the tables whose titles start like this as they are",
+    )
     parser.add_argument(
         "--clusters",
         action="store_true",
@@ -163,7 +171,7 @@ def main() -> None:
     if options.clusters:
         publish(PAGE, "Cluster", clusters.measure())
     else:
-        measure_servers(options.rounds)
+        measure_servers(options.rounds, options.skip)
 
 
 if __name__ == "__main__":

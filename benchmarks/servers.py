@@ -29,7 +29,6 @@ from processes import HOST, Server, run_cluster, synchronize, wait_until
 from redis import Redis
 
 LAG_SAMPLES = 300
-REPLICA_ID_LENGTH = 18  # an increment id starts with the id of its replica
 IDLE_S = 10
 UVICORN = [sys.executable, "-m", "uvicorn", "benchmarks.baselines:app", "--no-access-log"]
 
@@ -74,14 +73,12 @@ def batches(rounds: int) -> Table:
 
 
 def deduplication(rounds: int) -> Table:
-    """Compare the kinds of idempotency key. One node of three takes the load."""
-    with run_cluster(3) as nodes, closing(connect(nodes[0])) as connection:
+    """Compare increments with and without a key. One node of three takes the load."""
+    with run_cluster(3) as nodes:
         create_counters(nodes)
-        home = request_json(connection, "POST", "/increment")["id"][:REPLICA_ID_LENGTH]
         loads = {
-            "None": partial(load_cluster, nodes, home=home),
-            "Session": partial(load_cluster, nodes, kind="session", home=home),
-            "Ordinary": partial(load_cluster, nodes, kind="key", home=home),
+            "None": partial(load_cluster, nodes),
+            "One per request": partial(load_cluster, nodes, kind="key"),
         }
         return compare(loads, [8], rounds)
 
@@ -112,7 +109,7 @@ def waiting_writes(rounds: int) -> Table:
 
 
 def quiet_cluster() -> Table:
-    """Measure the replication lag under light load, and an idle node's traffic and CPU usage."""
+    """Measure the replication lag under light load, and an idle node's CPU usage."""
     lags_ms = []
     with run_cluster(3) as nodes:
         with closing(connect(nodes[0])) as writer, closing(connect(nodes[1])) as reader:
@@ -122,15 +119,13 @@ def quiet_cluster() -> Table:
                 started_at = time.perf_counter()
                 request_json(reader, "GET", f"/count?after={increment_id}")
                 lags_ms.append((time.perf_counter() - started_at) * 1000)
-        before = nodes[0].metrics()
+        before = nodes[0].cpu_seconds()
         time.sleep(IDLE_S)
-        after = nodes[0].metrics()
-    rates = {name: (after[name] - before[name]) / IDLE_S for name in before}
+        idle_cpu = (nodes[0].cpu_seconds() - before) / IDLE_S
     return {
         "Replication lag, p50 (ms)": {"Result": percentile(lags_ms, 50)},
         "Replication lag, p99 (ms)": {"Result": percentile(lags_ms, 99)},
-        "Idle traffic per node (bytes/s)": {"Result": rates["counter_gossip_sent_bytes_total"]},
-        "Idle CPU per node (% of a core)": {"Result": rates["process_cpu_seconds_total"] * 100},
+        "Idle CPU per node (% of a core)": {"Result": idle_cpu * 100},
     }
 
 

@@ -15,12 +15,12 @@ import csv
 import itertools
 import logging
 import random
-import re
 import signal
 import sys
 import tempfile
 import threading
 import time
+import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -29,17 +29,17 @@ from pathlib import Path
 from statistics import mean
 from typing import Any
 
-from counter_client import CounterError, Counters, MayHaveCounted, NotSafeYet, OutOfBounds, new_key
+from counter_client import CounterError, Counters, MayHaveCounted, NotSafeYet, OutOfBounds
 from matplotlib.figure import Figure
 from processes import Server, run_cluster, synchronize
 from tqdm import tqdm
 
-PAGES = [f"views/blog/{number}/@1d:400" for number in range(2000)]
+PAGES = [f"views/blog/{number}/@1d" for number in range(2000)]
 # Page popularity follows Zipf's law.
 CUMULATIVE_WEIGHTS = list(itertools.accumulate(1 / rank for rank in range(1, len(PAGES) + 1)))
 VIEWS_PER_SECOND = 500
 WEBHOOKS_PER_SECOND = 10
-CARTS = 200  # names are reused, because each deleted name leaves a tombstone by design
+CART_LIFETIME = 100  # in calls of its recipe, and thus in seconds
 REPORT_INTERVAL_S = 5
 MIN_PAUSE_S = 0.02  # lets inject_faults() take kill_lock even while a recipe is catching up
 SAMPLE_INTERVAL_S = 10
@@ -53,7 +53,7 @@ class CapacityRejections(logging.Handler):
     total = 0
 
     def emit(self, record: logging.LogRecord) -> None:
-        if re.search(r"/problems/\w+-full|status 507", record.getMessage()):
+        if "--max-" in record.getMessage():  # each such error names the option to raise
             self.total += 1
 
 
@@ -127,7 +127,7 @@ class Workload:
     def _meter(self) -> None:
         """Record usage as if a job queue had delivered it ten minutes late, and twice."""
         name = f"tokens/{random.randrange(100)}@1mo"
-        options = {"at": time.time() - 600, "key": new_key(), "acks": 2}
+        options = {"at": time.time() - 600, "key": uuid.uuid4().hex, "acks": 2}
         self._add(name, 50, **options)
         self._billed += 50
         self._counters.increment(name, 50, **options)
@@ -146,7 +146,7 @@ class Workload:
             logging.error("reports show %d and %d, not %d", total, exported, self._billed)
 
     def _limit_rate(self) -> None:
-        name = f"requests/{random.getrandbits(64):x}@1m:1"  # a visitor who never returns
+        name = f"limits:{random.getrandbits(64):x}@1m"  # a visitor who never returns
         for _ in range(5):
             with contextlib.suppress(OutOfBounds):
                 self._counters.increment(name, max=3)
@@ -154,13 +154,13 @@ class Workload:
     def _receive_webhooks(self) -> None:
         """Count events that arrive twice, under keys that last a minute."""
         for _ in range(WEBHOOKS_PER_SECOND):
-            options = {"key": new_key(), "key_ttl": 60, "acks": 2}
+            options = {"key": uuid.uuid4().hex, "key_ttl": 60, "acks": 2}
             self._add("webhooks", **options)
             self._counters.increment("webhooks", **options)
 
     def _replace_cart(self) -> None:
         """Fill one counter, and delete another that is old enough to have reached every node."""
-        new, old = (f"carts/{(self.deletions + age) % CARTS}@1h" for age in (0, CARTS // 2))
+        new, old = f"carts/{self.deletions + CART_LIFETIME}@1h", f"carts/{self.deletions}@1h"
         self._add(new, 3, acks=2)
         with self.kill_lock:
             self._settle(self._counters.delete, old)
@@ -212,14 +212,12 @@ class Sample:
     orders: int
 
 
-def take_samples(
-    nodes: list[Server], folder: Path, minute: float, orders: int
-) -> Iterator[Sample]:
+def take_samples(nodes: list[Server], folder: Path, minute: float, orders: int) -> Iterator[Sample]:
     """Yield a sample for each node that is up."""
     for number, node in enumerate(nodes, start=1):
         with contextlib.suppress(OSError, KeyError):
             metrics = node.metrics()
-            memory_mb = metrics["process_resident_memory_bytes"] / 1e6
+            memory_mb = node.resident_bytes() / 1e6
             file_mb = sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
             records = metrics["counter_idempotency_keys"]
             replicas = metrics["counter_replicas"]
@@ -257,12 +255,10 @@ def monitor(
 def count_mismatches(node: Server, expected: Counter[str]) -> int:
     """Return the number of counters whose total at this node differs from the expected one."""
     mismatches = 0
-    with Counters(node.url, discover=False, timeout=30, deadline=120) as counters:
+    with Counters(node.url, timeout=30, deadline=120) as counters:
         for name, total in expected.items():
-            if "@" in name:  # the run may have spanned several windows
-                actual = sum(count for _, count in counters.windows(name, last=30))
-            else:
-                actual = counters.count(name)
+            # The run may have spanned several windows.
+            actual = counters.count(name, last="all" if "@" in name else None)
             if actual != total:
                 logging.error("mismatch at %s: %s is %d, not %d", node.url, name, actual, total)
                 mismatches += 1
@@ -342,7 +338,7 @@ def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
     plot(samples, folder / "soak.png")
     for task in tasks:
         task.result()
-    flushed = workload.views.close(timeout=120)
+    flushed = workload.views.flush(timeout=120)
     workload.attempt(lambda: synchronize(nodes))
     mismatches = sum(count_mismatches(node, workload.expected) for node in nodes)
 
