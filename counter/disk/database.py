@@ -170,10 +170,14 @@ def back_up(path: str, destination: str) -> None:
     with explain_errors(path), ExitStack() as cleanup:
         _check_header(path)
         cleanup.callback(partial.unlink, missing_ok=True)
-        with connect(path) as db, explain_errors(path, written=destination):
-            partial.touch(PRIVATE)
-            db.execute("VACUUM INTO ?", [str(partial)])
-        load(str(partial))
+        with connect(path) as db:
+            read_meta(db)
+            with explain_errors(path, written=destination):
+                partial.touch(PRIVATE)
+                db.execute("VACUUM INTO ?", [str(partial)])
+        with connect(str(partial)) as copy:
+            for columns in copy.execute("SELECT * FROM rows"):
+                _from_columns(*columns)
         with partial.open("r+b") as file:
             os.fsync(file.fileno())
         partial.rename(destination)
