@@ -7,7 +7,7 @@ import stat
 
 import pytest
 
-from tests.helpers import get_problem, wait_until, write_private
+from tests.helpers import UNREACHABLE, get_problem, wait_until, write_private
 
 
 def wait_until_connected(*nodes):
@@ -141,3 +141,10 @@ def test_second_signal_aborts_the_drain(start_process):
 
     wait_until(signal_again)
     assert process.wait() == 128 + signal.SIGTERM
+
+
+def test_nodes_that_claim_one_address_are_told_to_advertise_another(start_node, caplog):
+    """Containers on different machines often have the same private address."""
+    seed = start_node(advertise=UNREACHABLE)
+    start_node(advertise=UNREACHABLE, peers=(seed.address,))
+    wait_until(lambda: f"set --advertise: addr={UNREACHABLE}" in caplog.text)

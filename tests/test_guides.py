@@ -25,7 +25,7 @@ DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083", "8000"]
 NGINX = re.compile(r"^nginx -c .*", re.MULTILINE)
 CODE_BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # The offset is that of Los Angeles, in summer or in winter.
-DATE_OR_VERSION = re.compile(r"\d{4}-\d\d-\d\d|-0[78]:00\b|\b\d+\.\d+\.\d+(?=\s)")
+DATE_OR_VERSION = re.compile(r"\d{4}-\d\d-\d\d|-0[78]:00\b|\b\d+\.\d+\.\d+(?:\.dev\d+)?(?=\s)")
 
 
 def find_free_ports(count):
