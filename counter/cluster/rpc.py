@@ -49,7 +49,7 @@ Text = Annotated[str, lambda text: len(text) <= MAX_TEXT]
 Address = Annotated[str, lambda text: not text or (len(text) <= MAX_TEXT and split_address(text))]
 KeepRules = Annotated[Sequence[Annotated[str, keep_rule]], lambda keep: len(keep) <= MAX_KEEP_RULES]
 
-_to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+_to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False, default=list).encode
 
 
 class Member(NamedTuple):

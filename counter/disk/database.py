@@ -50,7 +50,7 @@ SAVE_ROWS = """
 """
 DELETE_ROWS = "DELETE FROM rows WHERE slot IN (SELECT value FROM json_each(?))"
 
-_to_json = json.JSONEncoder(separators=(",", ":")).encode
+_to_json = json.JSONEncoder(separators=(",", ":"), default=list).encode  # list() is for arrays
 
 
 class Meta(NamedTuple):

@@ -5,6 +5,7 @@ import pytest
 from counter.cluster.rpc import HEARTBEAT, MAX_PEERS, SYNC, Body, Message, PeerClient
 from counter.cluster.signing import MAX_LINE_BYTES, RESPONSE, Signer
 from counter.config import Config
+from counter.crdt import blocks
 from counter.crdt.slots import Shard
 from counter.crdt.table import Row, new_id
 from counter.errors import Invalid, PeerError, PeerRefused
@@ -20,7 +21,7 @@ CLIENT = PeerClient(Config(), SIGNER)
 
 
 def new_row(seq):
-    return Row(seq, seq, REPLICA, Shard(f"c{seq}", 0, REPLICA, seq), (1,))
+    return Row(seq, seq, REPLICA, Shard(f"c{seq}", 0, REPLICA, seq), blocks.add(blocks.EMPTY, 0, 1))
 
 
 def new_large_row(seq):

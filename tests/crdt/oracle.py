@@ -57,7 +57,7 @@ def judge(operations, target):
 
 
 def through_json(rows):
-    return [decoding.parse_row(fields) for fields in json.loads(json.dumps(rows))]
+    return [decoding.parse_row(fields) for fields in json.loads(json.dumps(rows, default=list))]
 
 
 def targets_of(write):
@@ -89,7 +89,7 @@ class Node:
         dropped, delta = self.store.take_changes(self.file.vector)
         rows = {slot: row for slot, row in self.file.rows.items() if slot not in dropped}
         rows |= {row.slot: row for row in delta.rows}
-        assert set(rows.values()) == set(self.store.delta({}).rows)
+        assert rows == {row.slot: row for row in self.store.delta({}).rows}
         self.file = File(rows, delta.vector, delta.purged, self.operations)
 
     def send(self, receiver, since):

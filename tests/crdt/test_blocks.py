@@ -5,29 +5,46 @@ from counter.crdt import blocks
 BLOCK, FIRST = 641, 20512
 
 
+def new_amounts(by_position):
+    amounts = blocks.EMPTY
+    for position, amount in by_position.items():
+        amounts = blocks.add(amounts, FIRST + position, amount)
+    return amounts
+
+
 def test_a_block_ends_with_the_last_window_that_was_written():
-    amounts = blocks.add(blocks.add((), FIRST + 2, 5), FIRST, 17)
-    assert amounts == (17, None, 5)
-    assert list(blocks.written(BLOCK, amounts)) == [(FIRST, 17), (FIRST + 2, 5)]
+    amounts = new_amounts({2: 5, 0: 17})
+    assert (list(amounts.values), amounts.written) == ([17, 0, 5], 0b101)
+    assert list(blocks.list_written(BLOCK, amounts)) == [(FIRST, 17), (FIRST + 2, 5)]
     assert blocks.last_written(BLOCK, amounts) == FIRST + 2
 
 
+def test_adding_leaves_the_original_unchanged():
+    original = new_amounts({0: 1})
+    blocks.add(original, FIRST, 1)
+    assert original == new_amounts({0: 1})
+    assert len(blocks.EMPTY.values) == 0
+
+
 def test_zero_differs_from_never_written():
-    amounts = blocks.add(blocks.add((), FIRST + 1, 3), FIRST + 1, -3)
-    assert [blocks.get(amounts, FIRST + offset) for offset in range(3)] == [None, 0, None]
-    assert blocks.count_written(amounts) == 1
-    assert (blocks.total(amounts), blocks.total((None,)), blocks.total(())) == (0, None, None)
+    amounts = blocks.add(new_amounts({1: 3}), FIRST + 1, -3)
+    windows = range(FIRST, FIRST + 3)
+    assert [blocks.get(amounts, window) for window in windows] == [None, 0, None]
+    totals = [blocks.total(range(window, window + 1), BLOCK, [amounts]) for window in windows]
+    assert totals == [None, 0, None]
 
 
 def test_amounts_beyond_64_bits_are_exact():
-    assert blocks.add((2**63,), FIRST, 2**63 + 1) == (2**64 + 1,)
+    amounts = blocks.add(new_amounts({0: 2**63 - 1, 1: 7}), FIRST, 2**63 + 2)
+    assert list(amounts.values) == [2**64 + 1, 7]
 
 
 def test_shards_add_up_window_by_window():
-    assert blocks.add_up([(1, None, 2), (10,), (None, None, -2, 4)]) == (11, None, 0, 4)
+    shards = [new_amounts({0: 1, 2: 2}), new_amounts({0: 10}), new_amounts({2: -2, 3: 4})]
+    assert blocks.add_up(shards) == blocks.Amounts([11, 0, 0, 4], written=0b1101)
 
 
 def test_a_period_may_begin_and_end_outside_the_block():
-    amounts = 1, 2, 3, 4
-    assert amounts[blocks.part_within(range(FIRST + 1, FIRST + 3), BLOCK)] == (2, 3)
-    assert amounts[blocks.part_within(range(FIRST - 1, FIRST + 99), BLOCK)] == amounts
+    shards = [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})]
+    assert blocks.total(range(FIRST + 1, FIRST + 3), BLOCK, shards) == 6
+    assert blocks.total(range(FIRST - 1, FIRST + 99), BLOCK, shards) == 15

@@ -1,9 +1,11 @@
 """A row from a peer or from a file is accepted only if a node could have written it."""
 
 import json
+from array import array
 
 import pytest
 
+from counter.crdt.blocks import Amounts
 from counter.crdt.decoding import parse_row
 from counter.crdt.slots import Baseline, Cutoff, Owner, ResetShard, Shard, Undo
 from counter.crdt.table import Row
@@ -12,16 +14,18 @@ from counter.model.retention import Scope
 REPLICA = "aaaaaaaa-0000-8000"
 SHARD = Shard("v@1d", 0, REPLICA, 1)
 CUTOFF = Cutoff(Scope("1d", "", ("limits:",)), REPLICA)
+ONE = [[1], 0b1]  # valid amounts
 
 
 def round_trip(row):
-    return parse_row(json.loads(json.dumps(row)))
+    return parse_row(json.loads(json.dumps(row, default=list)))
 
 
 @pytest.mark.parametrize(
     ("slot", "value"),
     [
-        (SHARD, (None, 2**70, -2, 0)),
+        (SHARD, Amounts([0, 2**70, -2, 0], written=0b1110)),
+        (SHARD, Amounts(array("q", [7]), written=1)),
         (ResetShard("v@1d", 16, REPLICA, 1), -5),
         (Baseline(SHARD, 16, 1, REPLICA), 0),
         (Undo(SHARD, 16, 1, REPLICA), 3),
@@ -39,16 +43,18 @@ def test_every_kind_of_row_and_its_tombstone_survive_json(slot, value):
 @pytest.mark.parametrize(
     ("slot", "value"),
     [
-        *[(SHARD, bad) for bad in (7, "1", [], [1.5], [True], ["1"], [[1]], [1, None], [1] * 33)],
-        (SHARD, [10**100]),
-        (SHARD._replace(counter="v@24h"), [1]),
-        (SHARD._replace(counter="a\nb"), [1]),
-        (SHARD._replace(counter="plain"), [1, 1]),
-        (SHARD._replace(block=10**9), [1]),
-        (SHARD._replace(block=-1), [1]),
-        (SHARD._replace(replica='"'), [1]),
+        *[(SHARD, bad) for bad in (7, "11", [], [[1]], [[1], True], [[1], 0], [[1], 3])],
+        *[(SHARD, [bad, 1]) for bad in ([], [1.5], [True], ["1"], [None], [10**100], "1")],
+        (SHARD, [[1] * 33, 2**33 - 1]),
+        (SHARD, [[5, 1], 0b10]),
+        (SHARD._replace(counter="v@24h"), ONE),
+        (SHARD._replace(counter="a\nb"), ONE),
+        (SHARD._replace(counter="plain"), [[1, 1], 0b11]),
+        (SHARD._replace(block=10**9), ONE),
+        (SHARD._replace(block=-1), ONE),
+        (SHARD._replace(replica='"'), ONE),
         (ResetShard("plain", 1, REPLICA, 1), 1),
-        (ResetShard("plain", 0, REPLICA, 1), [1]),
+        (ResetShard("plain", 0, REPLICA, 1), ONE),
         (Baseline(SHARD, 16, 1, REPLICA), "1"),
         (Baseline(SHARD, 16, 1, REPLICA), True),
         *[("digest", bad) for bad in (1, "r", "r - nan 60 ", "r - 1 inf ", "r - 1 60 1,-2,3,4")],
@@ -71,11 +77,11 @@ def test_a_value_must_suit_its_slot(slot, value):
     [
         None,
         [1, 1, REPLICA],
-        ["1", "1", REPLICA, SHARD, [1]],
-        [2**62, 2**62, REPLICA, SHARD, [1]],
-        [1, 2, REPLICA, SHARD, [1]],
+        ["1", "1", REPLICA, SHARD, ONE],
+        [2**62, 2**62, REPLICA, SHARD, ONE],
+        [1, 2, REPLICA, SHARD, ONE],
         [2, 2, REPLICA, SHARD, None],
-        [1, 1, ["id"], SHARD, [1]],
+        [1, 1, ["id"], SHARD, ONE],
     ],
 )
 def test_a_row_must_have_a_valid_version_and_replica(fields):
