@@ -254,15 +254,14 @@ def monitor(
 
 def count_mismatches(node: Server, expected: Counter[str]) -> int:
     """Return the number of counters whose total at this node differs from the expected one."""
-    mismatches = 0
+    actual: Counter[str] = Counter()
     with Counters(node.url, timeout=30, deadline=120) as counters:
-        for name, total in expected.items():
-            # The run may have spanned several windows.
-            actual = counters.count(name, last="all" if "@" in name else None)
-            if actual != total:
-                logging.error("mismatch at %s: %s is %d, not %d", node.url, name, actual, total)
-                mismatches += 1
-    return mismatches
+        for name, _, count in counters.rows():  # the run may have spanned several windows
+            actual[name] += count
+    wrong = [name for name in expected if actual[name] != expected[name]]
+    for name in wrong:
+        logging.error("%s: %s is %d, not %d", node.url, name, actual[name], expected[name])
+    return len(wrong)
 
 
 def check_memory(samples: list[Sample], minutes: float) -> bool:
