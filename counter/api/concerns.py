@@ -132,7 +132,7 @@ class ReadBarrier:
         """Fetch what the peers have, and return how many nodes that covers."""
         self.lifecycle.require_joined()
         peers = self.peers.active() if skip_dead else self.peers.known()
-        missing = [peer.member.address for peer in peers if not peer.is_active]
+        missing = [peer.address for peer in peers if not peer.is_active]
         has_met_nobody = not self.peers.members()
         if has_met_nobody and not skip_dead:
             missing = list(self.silent_seeds())
@@ -140,7 +140,7 @@ class ReadBarrier:
             detail = f"{', '.join(missing)} may be counting out of reach; fresh=active does without"
             raise Rejected(Reason.PEERS_DEAD, detail)
         if late := self.replicator.pull_from(peers, deadline - self.clock.monotonic()):
-            addresses = ", ".join(peer.member.address for peer in late)
+            addresses = ", ".join(peer.address for peer in late)
             detail = f"{len(late)} of {len(peers)} peers did not respond in time: {addresses}"
             raise Rejected(Reason.PEERS_LATE, detail)
         return 1 + len(peers)

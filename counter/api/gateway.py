@@ -5,11 +5,10 @@ from dataclasses import dataclass
 
 from counter.api.access import BrowserPolicy
 from counter.api.monitor import Monitor
-from counter.api.problems import to_problem
 from counter.cluster.rpc import Body, Handler, Message
 from counter.cluster.signing import REQUEST, RESPONSE, Signer
 from counter.errors import Reason, Rejected
-from counter.http.exchange import HttpRequest, Problem, Response
+from counter.http.exchange import HttpRequest, Problem, Response, to_problem
 from counter.process.logs import Throttle
 
 

@@ -1,17 +1,13 @@
 """The other ways to change counters: batches, resets and deletions."""
 
-from collections.abc import Callable
-from dataclasses import dataclass
-
-from counter.api.concerns import CONFIRMATION, Confirmation, Confirmations
+from counter.api.concerns import CONFIRMATION
 from counter.api.params import MAX_BATCH, check_integer, parse_json
 from counter.api.router import Request
-from counter.api.writes import Action, WriteParser, render_result, render_write
+from counter.api.writes import Action, Writer, render_result, render_write
 from counter.crdt.table import WriteId
 from counter.errors import Invalid
 from counter.http.exchange import Problem, Response, json_response
 from counter.model.names import Name, parse_name
-from counter.store.operations import Result, Write
 from counter.store.store import Store
 
 # The query parameters of each route.
@@ -20,53 +16,39 @@ RESET = ("to", "at", *CONFIRMATION)
 DELETE = CONFIRMATION
 
 
-@dataclass(frozen=True)
-class Changes:
-    """The handlers. Each takes the same steps as an increment in counter_server.py."""
+def batch(writer: Writer, request: Request) -> Response:
+    """POST /increments: add to several counters atomically."""
+    amounts = _parse_batch(request)
+    write = writer.parse(request, Action.INCREMENT, amounts)
+    result, confirmation = writer.apply(writer.store.increment, write, request.query)
+    names = [name.text for name, _ in amounts]
+    counts = dict(zip(names, result.counts, strict=True))
+    return render_result({"counts": counts}, result, confirmation)
 
-    store: Store
-    parser: WriteParser
-    push_soon: Callable[[], None]
-    confirmations: Confirmations
 
-    def increment_many(self, request: Request) -> Response:
-        """POST /increments: add to several counters atomically."""
-        amounts = _parse_batch(request)
-        write = self.parser.parse(request, Action.INCREMENT, amounts)
-        result, confirmation = self._apply(self.store.increment, write, request)
-        names = [name.text for name, _ in amounts]
-        counts = dict(zip(names, result.counts, strict=True))
-        return render_result({"counts": counts}, result, confirmation)
+def reset(writer: Writer, request: Request) -> Response:
+    """POST /reset[/NAME]: set a counter, or one of its windows, to 0 or to ?to=N."""
+    value = request.query.integer_or_body("to", request.http.body, default=0)
+    write = writer.parse(request, Action.RESET, [(request.name, value)])
+    result, confirmation = writer.apply(writer.store.reset, write, request.query)
+    return render_write(request, result, confirmation)
 
-    def reset(self, request: Request) -> Response:
-        """POST /reset[/NAME]: set a counter, or one of its windows, to 0 or to ?to=N."""
-        value = request.query.integer_or_body("to", request.http.body, default=0)
-        write = self.parser.parse(request, Action.RESET, [(request.name, value)])
-        result, confirmation = self._apply(self.store.reset, write, request)
-        return render_write(request, result, confirmation)
 
-    def delete(self, request: Request) -> Response:
-        """DELETE /count[/NAME]: erase a counter, with all of its windows."""
-        if request.http.body:
-            raise Invalid("DELETE takes no body")
-        write = self.parser.parse(request, Action.DELETE, [(request.name, 0)])
-        result, confirmation = self._apply(self.store.delete, write, request)
-        return render_write(request, result, confirmation)
+def delete(writer: Writer, request: Request) -> Response:
+    """DELETE /count[/NAME]: erase a counter, with all of its windows."""
+    if request.http.body:
+        raise Invalid("DELETE takes no body")
+    write = writer.parse(request, Action.DELETE, [(request.name, 0)])
+    result, confirmation = writer.apply(writer.store.delete, write, request.query)
+    return render_write(request, result, confirmation)
 
-    def show_increment(self, request: Request) -> Response:
-        """GET /increments/ID: say whether this node has applied a write."""
-        write_id = WriteId.parse(request.id)
-        if write_id is None or not write_id.is_in(self.store.vector()):
-            raise Problem(404, "this node has not applied an increment with this id")
-        return json_response({"id": str(write_id), "applied": True})
 
-    def _apply(
-        self, change: Callable[[Write], Result], write: Write, request: Request
-    ) -> tuple[Result, Confirmation]:
-        concern = self.confirmations.parse(request.query)
-        result = change(write)
-        self.push_soon()
-        return result, self.confirmations.wait(concern, result.id)
+def show_increment(store: Store, request: Request) -> Response:
+    """GET /increments/ID: say whether this node has applied a write."""
+    write_id = WriteId.parse(request.id)
+    if write_id is None or not write_id.is_in(store.vector()):
+        raise Problem(404, "this node has not applied an increment with this id")
+    return json_response({"id": str(write_id), "applied": True})
 
 
 def _parse_batch(request: Request) -> list[tuple[Name, int]]:

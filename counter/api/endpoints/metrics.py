@@ -85,7 +85,7 @@ class Metrics:
         unconfirmed: Samples = {}
         skews: Samples = {}
         for peer in active:
-            labels = _labels(address=peer.member.address)
+            labels = _labels(address=peer.address)
             unconfirmed[labels] = self.store.ownership.estimate_unconfirmed(peer.vector)
             skews[labels] = peer.skew_s
         yield "peers", "Peers, by state.", states

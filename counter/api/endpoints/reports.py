@@ -4,14 +4,12 @@ import heapq
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import cache
 from itertools import islice
 
-from counter.api.endpoints.selection import SELECTION, Selection, Selector, only_width
-from counter.api.reads import describe_period
+from counter.api.endpoints.selection import SELECTION, Selection, only_width, select
+from counter.api.reads import Reader, describe_period
 from counter.api.router import Request
-from counter.cluster.lifecycle import Lifecycle
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
 from counter.model.calendars import Calendar
@@ -31,93 +29,92 @@ CSV_ROWS_PER_CHUNK = 1000
 BEFORE_FORMULA = re.compile(r"""(?<![^,;])(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])""")
 
 
-@dataclass(frozen=True)
-class Reports:
-    """The handlers. They work on copies of the counters, without the store's lock."""
+def list_counts(reader: Reader, request: Request) -> Response:
+    """GET /counts: return a page of counters by name, the largest counters, or CSV."""
+    query = request.query
+    if query.choice("format", "json", "csv") == "csv":
+        return _export_csv(reader, request)
+    limit = query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+    next_counter = None
+    if query.choice("order", "name", "value") == "value":
+        if "start" in query:
+            raise Invalid("start requires order=name: values change between pages")
+        selection = select(reader, request)
+        page = heapq.nlargest(limit, selection.totals(), key=lambda pair: pair[1])
+    else:
+        start = query.get("start", "")
+        start = parse_name(start).counter if "@" in start else start
+        selection = select(reader, request, start, limit + 1)
+        page = list(islice(selection.totals(), limit + 1))
+        if len(page) > limit:  # the extra counter begins the next page
+            next_counter, _ = page.pop()
+    return json_response({"counts": dict(page), "next": next_counter, **selection.completeness})
 
-    selector: Selector
-    calendar: Calendar
-    lifecycle: Lifecycle
 
-    def list_counts(self, request: Request) -> Response:
-        """GET /counts: return a page of counters by name, the largest counters, or CSV."""
-        query = request.query
-        if query.choice("format", "json", "csv") == "csv":
-            return self._export_csv(request)
-        limit = query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
-        next_counter = None
-        if query.choice("order", "name", "value") == "value":
-            if "start" in query:
-                raise Invalid("start requires order=name: values change between pages")
-            selection = self.selector.select(request)
-            page = heapq.nlargest(limit, selection.totals(), key=lambda pair: pair[1])
-        else:
-            start = query.get("start", "")
-            start = parse_name(start).counter if "@" in start else start
-            selection = self.selector.select(request, start, limit + 1)
-            page = list(islice(selection.totals(), limit + 1))
-            if len(page) > limit:  # the extra counter begins the next page
-                next_counter, _ = page.pop()
-        return json_response({"counts": dict(page), "next": next_counter, **selection.completeness})
+def sum_counts(reader: Reader, request: Request) -> Response:
+    """GET /sum: add up the counters with a prefix, window by window."""
+    selection = select(reader, request)
+    snapshots = selection.snapshots
+    width = only_width(snapshots) if snapshots else PLAIN
+    totals = [total for _, total in selection.totals()]
+    fields: dict[str, object] = {"total": sum(totals), "counters": len(totals), "windows": []}
+    if width is not PLAIN:
+        current_window = snapshots[0].kept[-1:]
+        windows = selection.windows or current_window
+        counts = sum_by_window(snapshots, windows)
+        fields |= describe_period(counts, reader.calendar, width, windows)
+    return json_response(fields | selection.completeness)
 
-    def sum_counts(self, request: Request) -> Response:
-        """GET /sum: add up the counters with a prefix, window by window."""
-        selection = self.selector.select(request)
-        snapshots = selection.snapshots
-        width = only_width(snapshots) if snapshots else PLAIN
-        totals = [total for _, total in selection.totals()]
-        fields: dict[str, object] = {"total": sum(totals), "counters": len(totals), "windows": []}
-        if width is not PLAIN:
-            current_window = snapshots[0].kept[-1:]
-            windows = selection.windows or current_window
-            counts = sum_by_window(snapshots, windows)
-            fields |= describe_period(counts, self.calendar, width, windows)
-        return json_response(fields | selection.completeness)
 
-    # CSV
+# CSV
 
-    def _export_csv(self, request: Request) -> Response:
-        if not request.query.keys().isdisjoint(("start", "limit", "order")):
-            raise Invalid("CSV has every match in name order: omit start, limit and order")
-        self.lifecycle.require_joined()  # CSV has no place for the "joining" flag
-        chunks = _in_chunks(self._format_csv(self.selector.select(request)))
-        # HTTP/1.0, which nginx uses by default, needs a length to tell that a body is complete.
-        body = chunks if request.http.version == "1.1" else b"".join(chunks)
-        return Response(body, content_type="text/csv; charset=utf-8")
 
-    def _format_csv(self, selection: Selection) -> Iterator[str]:
-        format_start = cache(self.calendar.label)
-        yield "name,start,count\n"
-        for snapshot in selection.snapshots:
-            cell, width = _to_cell(snapshot.counter), snapshot.width
-            counts = sum_by_window([snapshot], selection.windows or snapshot.readable)
-            for window, count in counts.items():
-                start = "" if width is PLAIN else format_start(width, window)
-                yield f"{cell},{start},{count}\n"
+def _export_csv(reader: Reader, request: Request) -> Response:
+    if not request.query.keys().isdisjoint(("start", "limit", "order")):
+        raise Invalid("CSV has every match in name order: omit start, limit and order")
+    reader.lifecycle.require_joined()  # CSV has no place for the "joining" flag
+    chunks = _in_chunks(_format_csv(select(reader, request), reader.calendar))
+    # HTTP/1.0, which nginx uses by default, needs a length to tell that a body is complete.
+    body = chunks if request.http.version == "1.1" else b"".join(chunks)
+    return Response(body, content_type="text/csv; charset=utf-8")
 
-    # For the dashboard, which shows plain counters even on a node whose clock is wrong
 
-    def list_kinds(self, request: Request) -> Response:
-        """GET /kinds: list the widths under a prefix, each with the past windows all can show."""
-        selection = self.selector.select(request, needs_clock=False)
-        kinds = [kind for _, kind in _group(selection.snapshots, key=lambda counter: "")]
-        return json_response({"kinds": kinds, **selection.completeness})
+def _format_csv(selection: Selection, calendar: Calendar) -> Iterator[str]:
+    format_start = cache(calendar.label)
+    yield "name,start,count\n"
+    for snapshot in selection.snapshots:
+        cell, width = _to_cell(snapshot.counter), snapshot.width
+        counts = sum_by_window([snapshot], selection.windows or snapshot.readable)
+        for window, count in counts.items():
+            start = "" if width is PLAIN else format_start(width, window)
+            yield f"{cell},{start},{count}\n"
 
-    def list_segments(self, request: Request) -> Response:
-        """GET /segments: group the counters under a prefix by their names up to the next slash."""
-        limit = request.query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
-        prefix = request.query.get("prefix", "")
-        selection = self.selector.select(request, needs_clock=False)
 
-        def segment_of(counter: str) -> str:
-            base, _, _ = counter.partition("@")
-            slash = base.find("/", len(prefix))
-            return base if slash < 0 else base[: slash + 1]
+# For the dashboard, which shows plain counters even on a node whose clock is wrong
 
-        groups = _group(selection.snapshots, key=segment_of)
-        segments = [{"name": segment, **fields} for segment, fields in groups[:limit]]
-        omitted = len(groups) - len(segments)
-        return json_response({"segments": segments, "omitted": omitted, **selection.completeness})
+
+def list_kinds(reader: Reader, request: Request) -> Response:
+    """GET /kinds: list the widths under a prefix, each with the past windows all can show."""
+    selection = select(reader, request, needs_clock=False)
+    kinds = [kind for _, kind in _group(selection.snapshots, key=lambda counter: "")]
+    return json_response({"kinds": kinds, **selection.completeness})
+
+
+def segments(reader: Reader, request: Request) -> Response:
+    """GET /segments: group the counters under a prefix by their names up to the next slash."""
+    limit = request.query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+    prefix = request.query.get("prefix", "")
+    selection = select(reader, request, needs_clock=False)
+
+    def segment_of(counter: str) -> str:
+        base, _, _ = counter.partition("@")
+        slash = base.find("/", len(prefix))
+        return base if slash < 0 else base[: slash + 1]
+
+    groups = _group(selection.snapshots, key=segment_of)
+    page = [{"name": segment, **fields} for segment, fields in groups[:limit]]
+    omitted = len(groups) - len(page)
+    return json_response({"segments": page, "omitted": omitted, **selection.completeness})
 
 
 def _to_cell(counter: str) -> str:

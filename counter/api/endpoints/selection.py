@@ -9,16 +9,14 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from counter.api.concerns import FRESHNESS, ReadBarrier
+from counter.api.concerns import FRESHNESS
 from counter.api.periods import PERIOD, Period
+from counter.api.reads import Reader
 from counter.api.router import Request
-from counter.cluster.lifecycle import Lifecycle
 from counter.crdt.cutoffs import window_expired
 from counter.errors import Invalid, Rejected
-from counter.model.calendars import Calendar
 from counter.model.names import PLAIN, WIDTH, Width, parse_width
-from counter.process.clock import Clock
-from counter.store.snapshots import Snapshot, Snapshots
+from counter.store.snapshots import Snapshot
 
 SELECTION = ("prefix", "window", *PERIOD, *FRESHNESS)  # its query parameters
 
@@ -45,77 +43,74 @@ class Selection:
                 yield snapshot.counter, total
 
 
-@dataclass(frozen=True)
-class Selector:
-    """Finds the counters for a report. Thread-safe."""
+def select(
+    reader: Reader,
+    request: Request,
+    start: str = "",
+    limit: float = math.inf,
+    needs_clock: bool = True,
+) -> Selection:
+    """Return the matches from the name `start` on, and at least `limit` if there are so many.
 
-    snapshots: Snapshots
-    calendar: Calendar
-    barrier: ReadBarrier
-    lifecycle: Lifecycle
-    clock: Clock
+    Raises:
+        Rejected: The query is invalid, or a counter may have lost a window of the period.
+    """
+    request.grant.require(bool(request.grant.read), "read counters")
+    query = request.query
+    period = Period.parse(query, reader.calendar)
+    width = _parse_width(query["window"]) if "window" in query else None
+    if period and width is PLAIN:
+        raise Invalid("a period matches only counters with windows")
+    completeness = reader.barrier.wait(request)
+    prefixes = request.grant.readable_under(_parse_prefix(query.get("prefix", "")))
+    snapshots, now = reader.store.snapshots, reader.clock.time()
 
-    def select(
-        self, request: Request, start: str = "", limit: float = math.inf, needs_clock: bool = True
-    ) -> Selection:
-        """Return the matches from the name `start` on, and at least `limit` if there are so many.
+    if width or period:  # the counters outside the page matter too
+        first_window = period.first_window if period else None
+        everything = snapshots.take_all(prefixes, now, first_window)
+        matches = [snapshot for snapshot in everything if _has_width(snapshot, width)]
+    else:
+        matches = snapshots.take_page(prefixes, now, start, limit)
+    if needs_clock and any(snapshot.width is not PLAIN for snapshot in matches):
+        reader.lifecycle.require_clock()
+    live = [snapshot for snapshot in matches if not snapshot.has_expired]
 
-        Raises:
-            Rejected: The query is invalid, or a counter may have lost a window of the period.
-        """
-        request.grant.require(bool(request.grant.read), "read counters")
-        query = request.query
-        period = Period.parse(query, self.calendar)
-        width = _parse_width(query["window"]) if "window" in query else None
-        if period and width is PLAIN:
-            raise Invalid("a period matches only counters with windows")
-        completeness = self.barrier.wait(request)
-        prefixes = request.grant.readable_under(_parse_prefix(query.get("prefix", "")))
-        now = self.clock.time()
+    windows = None
+    if period and (live or width):
+        width = width or only_width(live)
+        windows = period.windows(width, _kept_by_all(reader, prefixes, matches, width, now))
+    elif period:
+        _require_nothing_lost(reader, prefixes, matches, period, now)
+    return Selection([s for s in live if s.counter >= start], windows, completeness)
 
-        if width or period:  # the counters outside the page matter too
-            first_window = period.first_window if period else None
-            everything = self.snapshots.take_all(prefixes, now, first_window)
-            matches = [snapshot for snapshot in everything if _has_width(snapshot, width)]
-        else:
-            matches = self.snapshots.take_page(prefixes, now, start, limit)
-        if needs_clock and any(snapshot.width is not PLAIN for snapshot in matches):
-            self.lifecycle.require_clock()
-        live = [snapshot for snapshot in matches if not snapshot.has_expired]
 
-        windows = None
-        if period and (live or width):
-            width = width or only_width(live)
-            windows = period.windows(width, self._kept_by_all(prefixes, matches, width, now))
-        elif period:
-            self._require_nothing_lost(prefixes, matches, period, now)
-        return Selection([s for s in live if s.counter >= start], windows, completeness)
+def _kept_by_all(
+    reader: Reader, prefixes: tuple[str, ...], matches: list[Snapshot], width: Width, now: float
+) -> range:
+    """Return the windows that are complete, even counting the counters that are gone."""
+    snapshots = reader.store.snapshots
+    firsts = [snapshot.kept.start for snapshot in matches if snapshot.width == width]
+    if not firsts:
+        firsts = [snapshots.kept(prefix, width, now).start for prefix in prefixes]
+    firsts += [snapshots.cutoffs_under(prefix).get(width, 0) for prefix in prefixes]
+    current = reader.calendar.window_at(width, now)
+    first = max(firsts, default=0)
+    return range(min(first, current), current + 1)
 
-    def _kept_by_all(
-        self, prefixes: tuple[str, ...], matches: list[Snapshot], width: Width, now: float
-    ) -> range:
-        """Return the windows that are complete, even counting the counters that are gone."""
-        firsts = [snapshot.kept.start for snapshot in matches if snapshot.width == width]
-        if not firsts:
-            firsts = [self.snapshots.kept(prefix, width, now).start for prefix in prefixes]
-        firsts += [self.snapshots.cutoffs_under(prefix).get(width, 0) for prefix in prefixes]
-        current = self.calendar.window_at(width, now)
-        first = max(firsts, default=0)
-        return range(min(first, current), current + 1)
 
-    def _require_nothing_lost(
-        self, prefixes: tuple[str, ...], expired: list[Snapshot], period: Period, now: float
-    ) -> None:
-        """With no counter left to tell the width, an empty answer must be true for every width."""
-        widths = {snapshot.width for snapshot in expired}
-        for prefix in prefixes:
-            widths.update(self.snapshots.cutoffs_under(prefix))
-        for width in sorted(widths):
-            kept = self._kept_by_all(prefixes, expired, width, now)
-            if period.first_window(width, kept) < kept.start:
-                error = window_expired(self.calendar, width, kept.start)
-                detail = f"{error.detail}. For counters of another width, add window=WIDTH"
-                raise Rejected(error.reason, detail, since=error.fields["since"])
+def _require_nothing_lost(
+    reader: Reader, prefixes: tuple[str, ...], expired: list[Snapshot], period: Period, now: float
+) -> None:
+    """With no counter left to tell the width, an empty answer must be true for every width."""
+    snapshots, widths = reader.store.snapshots, {snapshot.width for snapshot in expired}
+    for prefix in prefixes:
+        widths.update(snapshots.cutoffs_under(prefix))
+    for width in sorted(widths):
+        kept = _kept_by_all(reader, prefixes, expired, width, now)
+        if period.first_window(width, kept) < kept.start:
+            error = window_expired(reader.calendar, width, kept.start)
+            detail = f"{error.detail}. For counters of another width, add window=WIDTH"
+            raise Rejected(error.reason, detail, since=error.fields["since"])
 
 
 def only_width(snapshots: list[Snapshot]) -> Width:

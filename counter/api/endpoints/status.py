@@ -1,12 +1,13 @@
-"""The handlers that describe the node itself: its peers, its health and its time."""
+"""The handlers that describe the node itself: its peers, its health, its time and its pages."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from importlib import resources
 
-from counter import __version__
+from counter import __version__, dashboard
 from counter.api.monitor import Monitor
-from counter.api.reads import CountReader
-from counter.api.router import Request
+from counter.api.reads import Reader
+from counter.api.router import Needs, Request, Route
 from counter.cluster.lifecycle import Lifecycle
 from counter.cluster.membership import Peer, PeerState, PeerView
 from counter.config import Config
@@ -14,13 +15,12 @@ from counter.disk.datafile import DataFile
 from counter.errors import Rejected
 from counter.http.exchange import Problem, Response, json_response
 from counter.model.names import parse_name
-from counter.process.clock import Clock
 from counter.store.store import Store
 
 
 @dataclass(frozen=True)
 class Status:
-    """The handlers."""
+    """The handlers that report on the cluster."""
 
     config: Config
     store: Store
@@ -29,12 +29,7 @@ class Status:
     lifecycle: Lifecycle
     data_file: DataFile | None
     monitor: Monitor
-    reader: CountReader
-    clock: Clock
-
-    def check_health(self, request: Request) -> Response:
-        """GET /healthz: report that the process is alive."""
-        return json_response({"status": "alive"})
+    reader: Reader
 
     def check_readiness(self, request: Request) -> Response:
         """GET /readyz: report whether the node has caught up and trusts its clock."""
@@ -43,13 +38,6 @@ class Status:
         if self.data_file:  # a node whose disk fails stays ready, and counts in memory
             body["data"] = "failing" if self.data_file.error else "ok"
         return json_response(body)
-
-    def show_time(self, request: Request) -> Response:
-        """GET /time: return the node's clock, as Unix time and as local time in its zone."""
-        self.lifecycle.require_clock()
-        now, zone = self.clock.time(), self.config.time_zone
-        local = self.store.calendar.format_time(int(now))
-        return json_response({"time": round(now, 3), "local": local, "time_zone": zone})
 
     def show_peers(self, request: Request) -> Response:
         """GET /peers: describe this node and its peers, optionally with one counter's value."""
@@ -88,8 +76,8 @@ class Status:
     def _describe_peer(self, peer: Peer) -> dict[str, object]:
         unconfirmed = self.store.ownership.estimate_unconfirmed(peer.vector)
         return {
-            "id": peer.member.id,
-            "address": peer.member.address,
+            "id": peer.id,
+            "address": peer.address,
             "state": peer.state.value,
             "reachable": peer.is_reachable,
             "silent_s": round(self.peers.silent_s(peer), 3),
@@ -106,16 +94,48 @@ class Status:
             yield f"is not ready: {rejected.detail}"
         for peer in self.peers.known():
             if not peer.is_active:
-                yield f"cannot reach {peer.member.address}"
+                yield f"cannot reach {peer.address}"
             elif peer.member.version != __version__:
-                yield f"runs {__version__}, but {peer.member.address} runs {peer.member.version}"
+                yield f"runs {__version__}, but {peer.address} runs {peer.member.version}"
         if self.data_file and self.data_file.error:
             yield f"cannot write its data file: {self.data_file.error}"
         for detail in self.monitor.limit_warnings().values():
             yield f"is rejecting writes: {detail}"
 
 
+def check_health(request: Request) -> Response:
+    """GET /healthz: report that the process is alive."""
+    return json_response({"status": "alive"})
+
+
+def show_time(reader: Reader, request: Request) -> Response:
+    """GET /time: return the node's clock, as Unix time and as local time in its zone."""
+    reader.lifecycle.require_clock()
+    now, calendar = reader.clock.time(), reader.calendar
+    local = calendar.format_time(int(now))
+    return json_response({"time": round(now, 3), "local": local, "time_zone": str(calendar.zone)})
+
+
 def show_permissions(request: Request) -> Response:
     """GET /permissions: list the prefixes that the caller may read, write and count."""
     grant = request.grant
     return json_response({"read": grant.read, "write": grant.write, "count": grant.count})
+
+
+def show_openapi(request: Request) -> Response:
+    """GET /openapi.json: describe the API for client generators."""
+    document = (resources.files("counter.api") / "openapi.json").read_bytes()
+    return Response(document.replace(b"VERSION", __version__.encode()))
+
+
+def index_route(routes: list[Route]) -> Route:
+    """Return GET /, which sends browsers the dashboard, and other clients a list of the routes."""
+    endpoints = [f"{route.method} {route.path}" for route in routes]
+
+    def show_index(request: Request) -> Response:
+        if "text/html" in request.http.headers.get("accept", ""):
+            page, headers = dashboard.render()
+            return Response(page, 200, dict(headers), "text/html; charset=utf-8")
+        return json_response({"version": __version__, "endpoints": endpoints})
+
+    return Route("GET /", show_index, Needs.NOTHING)
