@@ -43,7 +43,7 @@ def is_durable(file, result):
 def dump(store):
     """Return all of a store's replicated state."""
     delta = store.delta({})
-    return delta.vector, set(delta.rows), delta.purged
+    return delta.vector, {row.slot: row for row in delta.rows}, delta.purged
 
 
 def collect_garbage(store):
