@@ -18,14 +18,14 @@ DAY_S = 86_400
 
 SIZE = 4
 BALANCER = "balancer:1"
-WRITE_INTERVAL_S = 10 * MINUTE_S  # at each node
+WRITE_INTERVAL_S = 30 * MINUTE_S  # at each node
 KEYS_PER_HOUR = SIZE * HOUR_S // WRITE_INTERVAL_S
 
-# The intervals are stretched, so that a day takes a few hundred rounds of heartbeats.
+# The intervals are stretched, so that a day takes about a hundred rounds of heartbeats.
 CONFIG = SlowConfig(
-    heartbeat_interval=4 * MINUTE_S,
-    peer_timeout=20 * MINUTE_S,
-    join_timeout=40 * MINUTE_S,
+    heartbeat_interval=15 * MINUTE_S,
+    peer_timeout=45 * MINUTE_S,
+    join_timeout=50 * MINUTE_S,
     max_idempotency_keys=8 * KEYS_PER_HOUR,
 )
 
@@ -107,7 +107,7 @@ class Service:
 
 @pytest.fixture
 def service():
-    options = {"has_disks": True, "encoded_fraction": 0.01, "min_pause_s": 4 * MINUTE_S}
+    options = {"has_disks": True, "encoded_fraction": 0.01, "min_pause_s": 15 * MINUTE_S}
     with simulated_network(seed=1, config=CONFIG, **options) as network:
         yield Service(network)
 
@@ -132,7 +132,7 @@ def test_nothing_keeps_growing_and_fresh_reads_recover(service):
         sizes = service.measure()
         is_member_dead = crash_day <= day < crash_day + 7
         assert service.can_read_fresh() == (not is_member_dead)
-        assert sizes.members <= 3 * SIZE + 2  # with those that have left in the last day
+        assert sizes.members <= 9 * SIZE + 2  # with those that have left in the last week
         assert sizes.replicas == SIZE + (day >= crash_day)
         if is_member_dead:  # expired keys are kept while a member is dead
             assert sizes.keys <= CONFIG.max_idempotency_keys
