@@ -27,7 +27,7 @@ SIZE = 3
 OPTIONS = ["--heartbeat-interval", "0.2", "--peer-timeout", "1.5", "--drain-timeout", "2"]
 FAULTS = ["kill", "stop", "pause", "partition", "full key table"]
 RESPONSE_LOSS = 0.02  # the probability that a relay cuts a client's connection during a response
-SENDER = re.compile(rb'"sender":"([^"]*)"')  # finds the node id in the body of a peer request
+SENDER = re.compile(rb'\[\[\["([^"]*)"')  # the body of a peer request begins with the node's id
 
 
 class Relay:

@@ -17,7 +17,7 @@ from tests.helpers import PROGRAM, Process, run_program, wait_until
 from tests.test_docs import find_commands
 from tests.test_guides import find_free_ports
 
-pytestmark = pytest.mark.heavy
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
 
 ROOT = PROGRAM.parent
 RELEASE_3_1 = "0092293"
