@@ -18,6 +18,7 @@ from counter.http.parsing import BLOCK_BYTES
 
 MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a limit on its lines
 STREAM_PAUSE_S = 0.1
+MAX_PAUSES_PER_S = 1000  # for all streams together, so that many idle ones cost little
 
 PEER_PREFIX = "/internal/"
 PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
@@ -186,7 +187,7 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def _pause(self) -> bool:
         """Wait for a moment. Return False at once if the client hangs up or speaks out of turn."""
-        self.connection.settimeout(STREAM_PAUSE_S)
+        self.connection.settimeout(max(STREAM_PAUSE_S, len(self._table.streams) / MAX_PAUSES_PER_S))
         try:
             self.connection.recv(BLOCK_BYTES)
             return False

@@ -184,6 +184,14 @@ def test_peers_and_probes_get_in_while_clients_take_every_place(send, caplog):
         assert read_status(send(make_request(path))) == 200
 
 
+def test_streams_pause_for_longer_when_there_are_many(send, table, monkeypatch):
+    settimeout = Mock(wraps=socket.socket.settimeout)
+    monkeypatch.setattr(socket.socket, "settimeout", lambda *arguments: settimeout(*arguments))
+    table.streams.update(range(499))
+    assert read_status(send(make_request("/quiet"))) == 200
+    wait_until(lambda: 0.5 in [call.args[1] for call in settimeout.call_args_list])
+
+
 def test_stream_ends_when_its_client_hangs_up(send, table):
     with send(make_request("/quiet")) as client:
         assert read_status(client) == 200
