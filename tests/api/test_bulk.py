@@ -213,12 +213,13 @@ def test_a_caller_that_may_write_nothing_is_rejected_as_a_whole(start_with_token
 
 
 @pytest.mark.parametrize("limit", ["counters", "windows"])
-def test_a_full_node_takes_the_rows_that_fit(start_node, limit):
+def test_a_full_node_takes_the_rows_that_need_no_room(start_node, limit):
     node = start_node(**{f"max_{limit}": 2})
     node.post("/increment/old@1d")
-    rows = [[f"{name}@1d", None, 1] for name in ("fits", "too-many", "old", "fits")]
-    assert list_rejected(node.post("/bulk", json=rows)) == {1: (507, f"{limit}-full")}
-    assert node.get("/counts").json()["counts"] == {"fits@1d": 2, "old@1d": 2}
+    rows = [[f"{name}@1d", None, 1] for name in ("new", "too-many", "old")]
+    full = 507, f"{limit}-full"
+    assert list_rejected(node.post("/bulk", json=rows)) == dict.fromkeys([0, 1], full)
+    assert node.get("/counts").json()["counts"] == {"old@1d": 2}
     assert any(f"--max-{limit}" in text for text in node.get("/peers").json()["self"]["problems"])
 
 

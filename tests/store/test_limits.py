@@ -71,9 +71,8 @@ def test_the_entries_that_do_not_fit_can_be_found_first():
     store = new_store(max_counters=2)
     add(store, "a")
     rejections = store.find_rejections(new_write(store, {"b": 1, "c": 1, "a": 1, "unused": 0}))
-    assert {position: each.reason for position, each in rejections.items()} == {
-        1: Reason.COUNTERS_FULL
-    }
+    assert [each.reason for each in rejections.values()] == [Reason.COUNTERS_FULL] * 2
+    assert list(rejections) == [0, 1]
     assert list_counts(store) == {"a": 1}
 
 
