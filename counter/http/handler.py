@@ -5,7 +5,6 @@ import math
 import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from io import BufferedReader
@@ -24,6 +23,9 @@ PEER_PREFIX = "/internal/"
 PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
 TLS_HANDSHAKE = b"\x16"  # its first byte
 STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}" for status in HTTPStatus}
+
+ClientHandler = Callable[[HttpRequest], Response]  # is given a complete request
+PeerHandler = Callable[[HttpRequest, Iterator[bytes]], Response]  # reads the body to its end
 
 
 def _format_head(response: Response, framing: str) -> bytes:
@@ -49,19 +51,6 @@ def refuse(connection: socket.socket, problem: Problem) -> None:
         connection.recv(BLOCK_BYTES)  # closing with unread input would lose the response
 
 
-@dataclass(frozen=True)
-class Application:
-    """What a connection passes its requests to.
-
-    Attributes:
-        handle: Returns the response to a client's complete request.
-        handle_peer: Reads a peer's body to its end and returns the response, or raises Problem.
-    """
-
-    handle: Callable[[HttpRequest], Response]
-    handle_peer: Callable[[HttpRequest, Iterator[bytes]], Response]
-
-
 class RequestHandler(BaseHTTPRequestHandler):
     """Serves the requests on one connection, in its own thread.
 
@@ -72,8 +61,11 @@ class RequestHandler(BaseHTTPRequestHandler):
     rfile: BufferedReader
     raw_requestline: bytes
 
-    def __init__(self, application: Application, table: ConnectionTable, *arguments: Any) -> None:
-        self._application = application
+    def __init__(
+        self, clients: ClientHandler, peers: PeerHandler, table: ConnectionTable, *arguments: Any
+    ) -> None:
+        self._serve_client = clients
+        self._serve_peer = peers
         self._table = table
         super().__init__(*arguments)  # this calls handle()
 
@@ -106,18 +98,18 @@ class RequestHandler(BaseHTTPRequestHandler):
         return True
 
     def respond(self) -> None:
-        """Pass the request to the application, and send its response."""
+        """Pass the request to its handler, and send its response."""
         request = self._head
         del self._head, self.raw_requestline  # an idle connection must not keep a counter's name
         length = parsing.body_length(request)
         if request.target.startswith(PEER_PREFIX):
             body = self._read_body(request, length, limit=math.inf)
-            response = self._application.handle_peer(request, body)
+            response = self._serve_peer(request, body)
         else:
             if length != 0:
                 request.body = b"".join(self._read_body(request, length, MAX_BODY_BYTES))
             self._table.work(self.connection, is_for_client=request.target not in PROBES)
-            response = self._application.handle(request)
+            response = self._serve_client(request)
         if isinstance(response.body, bytes):
             self._send_whole(request, response, response.body)
         else:

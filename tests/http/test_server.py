@@ -12,7 +12,6 @@ from counter.config import Config
 from counter.http import connections, handler
 from counter.http.connections import RESERVED_CONNECTIONS, ConnectionTable
 from counter.http.exchange import HttpRequest, Response
-from counter.http.handler import Application
 from counter_server import CounterServer
 from tests.helpers import DEADLINE_S, wait_until
 
@@ -50,7 +49,7 @@ def table():
 
 @pytest.fixture
 def server(table):
-    server = CounterServer(Config(port=0), table, Application(echo, echo_to_peer))
+    server = CounterServer(Config(port=0), table, echo, echo_to_peer)
     accept_thread = threading.Thread(target=server.serve_forever, args=[0.01])
     accept_thread.start()
     yield server
