@@ -49,7 +49,7 @@ for line in sys.stdin.buffer:
 if not views:
     sys.exit("found no page views; if the log is compressed, pipe it through `gzip -dc`")
 
-with Counters() as counters:
+with Counters(deadline=60) as counters:  # a load that gives up halfway cannot be repeated
     skipped = collections.Counter()
     for batch in batches(Row(name, quarter, count) for (name, quarter), count in views.items()):
         for row, reason in counters.write_rows(batch).rejected:
