@@ -257,6 +257,6 @@ def test_stop_serves_connections_in_the_listen_backlog(server, send):
 @pytest.mark.parametrize("has_ipv6", sorted({False, socket.has_dualstack_ipv6()}))
 def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, table, has_ipv6):
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: has_ipv6)
-    with CounterServer(Config(host="::", port=0), table, Mock()) as server:
+    with CounterServer(Config(host="::", port=0), table, Mock(), Mock()) as server:
         assert server.server_address[0] == ("::" if has_ipv6 else "0.0.0.0")
         socket.create_connection(("127.0.0.1", server.server_port), DEADLINE_S).close()
