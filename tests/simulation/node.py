@@ -74,7 +74,7 @@ class Node(Process):
             self.handlers = counter_server.internal_routes(self.app)
             with mock.patch("counter_server.CounterServer") as server_class:
                 server = counter_server.build_server(self.app, mock.Mock(), Tokens(None))
-            *_, self._application = server_class.call_args.args
+            *_, self._handle, _handle_peer = server_class.call_args.args
             self.app.lifecycle.start(config.port)
             counter_server.start_threads(self.app, server)
 
@@ -125,9 +125,7 @@ class Node(Process):
         if key:
             headers |= {"idempotency-key": key, "idempotency-time": f"{sent_at:.3f}"}
         content = b"" if body is None else json.dumps(body).encode()
-        response = self._application.handle(
-            HttpRequest(method, target, "HTTP/1.1", headers, content)
-        )
+        response = self._handle(HttpRequest(method, target, "HTTP/1.1", headers, content))
         content = response.body if isinstance(response.body, bytes) else b"".join(response.body)
         assert response.status != 500
         return Reply(response.status, response.headers, json.loads(content or "{}"))
