@@ -92,7 +92,9 @@ def test_nodes_do_not_retry_in_step():
         raise PeerError("lost")
 
     for _ in range(3):
-        new_idle_node(post).replicator.sync(PEER.id)
+        node = new_idle_node(post)
+        node.gossip.announce_joined()
+        node.replicator.sync(PEER.id)
     assert len(backoffs) == 3
 
 
@@ -103,7 +105,7 @@ def test_failed_syncs_are_all_counted_but_logged_only_now_and_then(caplog):
     node = new_idle_node(post)
     for _ in range(3):
         node.replicator.sync(PEER.id)
-    assert node.peers.failed_syncs == 3
+    assert node.replicator.failed_syncs == 3
     assert caplog.text.count(f"sync failed: addr={PEER.address} error=Connection refused") == 1
     node.runtime.clock.now += HOUR
     node.replicator.sync(PEER.id)

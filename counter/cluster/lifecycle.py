@@ -1,29 +1,31 @@
-"""A node's life: joining the cluster and leaving it. readiness.py has the rules."""
+"""A node's life: when it may call itself ready, and when it may stop.
+
+A rolling restart relies on both. If a node were ready while it is empty, the next one to be
+stopped could be the last that has the counts.
+"""
 
 import logging
+from dataclasses import dataclass, field
 from typing import Protocol
 
-from counter.cluster import readiness
-from counter.cluster.membership import Peer, PeerView
-from counter.cluster.readiness import Obstacle
-from counter.cluster.seeds import Seeds
+from counter.cluster.membership import Peer, PeerView, Seeds
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
-from counter.crdt.table import WriteId
-from counter.errors import Reason, Rejected
-from counter.process.threads import Runtime
+from counter.crdt.table import WriteId, covers
+from counter.errors import PeerRefused, Reason, Rejected
+from counter.process.clock import Clock
+from counter.process.threads import Progress
 from counter.store.store import Store
 
 log = logging.getLogger("counter.node")
 
 HOLD_S = 2.0  # this soon after the start, a request waits for the node to join
+HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
 LEAVE_TIMEOUT_S = 1.0
 
 
 class Discovery(Protocol):
     """What the package needs from Gossip. It never imports peers.py."""
-
-    seeds: Seeds
 
     def start(self, port: int) -> None: ...
     def contact_seeds(self) -> None: ...
@@ -34,47 +36,39 @@ class Discovery(Protocol):
 class Replication(Protocol):
     """What the package needs from Replicator. It never imports replication.py."""
 
-    is_downloading: bool
+    failed_syncs: int
 
-    def sync_now(self) -> None: ...
+    def sync_with(self, peers: list[Peer]) -> None: ...
+    def is_downloading_from(self, peer: Peer) -> bool: ...
     def wait_for_acks(self, write_id: WriteId, wanted: int, timeout_s: float) -> int: ...
     def pull_from(self, peers: list[Peer], timeout_s: float) -> list[Peer]: ...
 
 
+@dataclass
 class Lifecycle:
     """Takes a node into the cluster and out of it, and says what it can do now. Thread-safe."""
 
-    def __init__(
-        self,
-        config: Config,
-        runtime: Runtime,
-        store: Store,
-        peers: PeerView,
-        gossip: Discovery,
-        replicator: Replication,
-        upkeep: Upkeep,
-    ) -> None:
-        self.is_stopping = False
-        self._config = config
-        self._clock = runtime.clock
-        self._progress = runtime.progress
-        self._store = store
-        self._peers = peers
-        self._gossip = gossip
-        self._seeds = gossip.seeds
-        self._replicator = replicator
-        self._upkeep = upkeep
-        self._started_at = self._clock.monotonic()
+    config: Config
+    store: Store
+    peers: PeerView
+    seeds: Seeds
+    gossip: Discovery
+    replicator: Replication
+    upkeep: Upkeep
+    clock: Clock
+    progress: Progress
+    is_stopping: bool = field(default=False, init=False)
+    _started_at: float = field(default=0.0, init=False)
 
     def start(self, port: int) -> None:
         """Announce this node. Call this once its port is open, and before its threads start."""
-        self._started_at = self._clock.monotonic()
-        self._gossip.start(port)
+        self._started_at = self.clock.monotonic()
+        self.gossip.start(port)
 
     @property
     def uptime_s(self) -> float:
         """The time since start()."""
-        return self._clock.monotonic() - self._started_at
+        return self.clock.monotonic() - self._started_at
 
     # Joining
 
@@ -84,45 +78,63 @@ class Lifecycle:
         def is_over() -> bool:
             return self.is_stopping or self._find_obstacle() is None
 
-        while not self._progress.wait_until(is_over, self._config.join_timeout + HOLD_S):
+        while not self.progress.wait_until(is_over, self.config.join_timeout + HOLD_S):
             log.warning("not ready: reason=%s", self._describe_obstacle())
         if not self.is_stopping:
             self.become_ready()
 
-    def _find_obstacle(self) -> Obstacle | None:
-        return readiness.find_obstacle(
-            self._config,
-            self._peers,
-            self._seeds,
-            is_downloading=self._replicator.is_downloading,
-            uptime_s=self.uptime_s,
-        )
+    def _find_obstacle(self) -> str | None:
+        """Return why this node may still lack counts. The first line that applies decides.
+
+        What it has seen                                 It waits
+        all the counts of a peer that has joined         no longer
+        a peer with counts that it has yet to fetch      for as long as that takes
+        a seed with another secret or other settings     until that changes
+        nothing from a peer, a seed or a peer's seed     until --join-timeout
+        none of these, so the cluster may be new         for one round of other nodes' seeds
+        """
+        seed_errors = self.seeds.silent().values()  # first, since a seed that responds is a peer
+        peers = self.peers.known()
+        if self.peers.has_full_copy:
+            return None
+        # A peer that is itself still joining may have counts too, from its data file.
+        sources = [peer for peer in peers if peer.has_joined or not peer.has_synced]
+        if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
+            return "it is fetching the counts from a peer"
+        if any(isinstance(error, PeerRefused) for error in seed_errors):
+            return "a seed refuses it"
+        awaited = [peer for peer in peers if peer.member.has_silent_seeds or not peer.has_synced]
+        if seed_errors or awaited:
+            has_timed_out = self.uptime_s >= self.config.join_timeout
+            return None if has_timed_out else "a seed or a former peer has not responded"
+        could_still_be_found = self.uptime_s < self.config.seed_interval + HEARTBEAT_TRAVEL_S
+        return "it is waiting to see if it is another node's seed" if could_still_be_found else None
 
     def _describe_obstacle(self) -> str:
         reasons = ["this node is still joining"]
         if obstacle := self._find_obstacle():
-            reasons.append(obstacle.value)
-        reasons += [f"{address}: {error}" for address, error in self._seeds.silent().items()]
+            reasons.append(obstacle)
+        reasons += [f"{address}: {error}" for address, error in self.seeds.silent().items()]
         return "; ".join(reasons)
 
     def become_ready(self) -> None:
         """Record that this node has joined, and tell its peers."""
-        if not self._peers.has_full_copy:
-            unsynced = {peer.address for peer in self._peers.known() if not peer.has_synced}
-            for address in sorted({*self._seeds.silent(), *unsynced}):
+        if not self.peers.has_full_copy:
+            unsynced = {peer.address for peer in self.peers.known() if not peer.has_synced}
+            for address in sorted({*self.seeds.silent(), *unsynced}):
                 log.warning("continuing without a peer: addr=%s", address)
-        self._upkeep.expire()  # a data file may be full of old windows
-        log.info("ready: peers=%d", len(self._peers.active()))
-        self._gossip.announce_joined()
-        self._progress.notify()
+        self.upkeep.expire()  # a data file may be full of old windows
+        log.info("ready: peers=%d", len(self.peers.active()))
+        self.gossip.announce_joined()
+        self.progress.notify()
 
     # What a request may require
 
     def is_joining(self) -> bool:
         """Return whether this node may lack counts. Just after the start, wait to see."""
-        if not self._peers.has_joined:
-            self._progress.wait_until(lambda: self._peers.has_joined, HOLD_S - self.uptime_s)
-        return not self._peers.has_joined
+        if not self.peers.has_joined:
+            self.progress.wait_until(lambda: self.peers.has_joined, HOLD_S - self.uptime_s)
+        return not self.peers.has_joined
 
     def require_joined(self) -> None:
         """Raise Rejected if a request that depends on the counts has to go elsewhere."""
@@ -131,14 +143,14 @@ class Lifecycle:
 
     def require_clock(self) -> None:
         """Raise Rejected if a request that depends on the time has to go elsewhere."""
-        if self._peers.is_clock_outvoted:
+        if self.peers.is_clock_outvoted:
             raise Rejected(Reason.TIME_UNKNOWN, "this node's clock differs from most others")
 
     def require_ready(self) -> None:
         """Raise Rejected, with the reasons, unless this node can serve every request now."""
         if self.is_stopping:
             raise Rejected(Reason.STOPPING, "this node is shutting down")
-        if not self._peers.has_joined:
+        if not self.peers.has_joined:
             raise Rejected(Reason.NOT_READY, self._describe_obstacle())
         self.require_clock()
 
@@ -147,26 +159,29 @@ class Lifecycle:
     def drain(self) -> None:
         """Stop counting, get everything to the peers, and leave the cluster."""
         self.is_stopping = True
-        self._store.ownership.close()
-        successors = [peer for peer in self._peers.reachable() if peer.has_joined]
+        self.store.ownership.close()
+        successors = [peer for peer in self.peers.reachable() if peer.has_joined]
         if successors:
-            self._store.ownership.hand_off_all(successors[0].id)
+            self.store.ownership.hand_off_all(successors[0].id)
         self._wait_for_peers_to_catch_up()
-        self._gossip.leave(LEAVE_TIMEOUT_S)
+        self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_catch_up(self) -> None:
-        vector, started_at = self._store.vector(), self._clock.monotonic()
+        vector, started_at = self.store.vector(), self.clock.monotonic()
 
         def is_done() -> bool:
-            peers = self._peers.known()
+            """Return whether our counts are with every reachable peer, and with at least one."""
+            peers = self.peers.known()
             if not peers:  # a seed may be about to start, and have no other source
-                return bool(self._config.data) or not self._seeds.silent()
-            return readiness.is_safe_to_stop(peers, vector, started_at)
+                return bool(self.config.data) or not self.seeds.silent()
+            caught_up = [peer for peer in peers if covers(peer.vector, vector)]
+            has_a_copy = any(peer.was_alive_since(started_at) for peer in caught_up)
+            return has_a_copy and all(peer in caught_up for peer in peers if peer.is_reachable)
 
-        self._gossip.contact_seeds()
-        self._replicator.sync_now()
-        is_safe = not vector or self._progress.wait_until(is_done, self._config.drain_timeout)
-        if not is_safe and not self._config.data:
-            vectors = [peer.vector for peer in self._peers.known()] or [{}]
-            lost = min(map(self._store.ownership.estimate_unconfirmed, vectors))
+        self.gossip.contact_seeds()
+        self.replicator.sync_with(self.peers.reachable())
+        is_safe = not vector or self.progress.wait_until(is_done, self.config.drain_timeout)
+        if not is_safe and not self.config.data:
+            vectors = [peer.vector for peer in self.peers.known()] or [{}]
+            lost = min(map(self.store.ownership.estimate_unconfirmed, vectors))
             log.warning("stopping before the peers have confirmed all counts: increments=%d", lost)

@@ -1,11 +1,19 @@
-"""A read-only view of the peers. PeerTable, in peers.py, keeps it up to date."""
+"""What a node knows about its peers and its seeds. peers.py keeps it up to date."""
 
 import enum
+import threading
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from counter.cluster.rpc import Member
 from counter.crdt.table import Vector
+from counter.errors import PeerError
 from counter.process.clock import Clock
+
+MAX_SKEW_S = 30.0  # clocks that differ by less than this agree
+NO_RESPONSE = PeerError("no response")
+
+Outcomes = dict[str, Exception | None]  # by address: the latest error, or None after a response
 
 
 class PeerState(str, enum.Enum):
@@ -72,16 +80,19 @@ class Peer:
         # With a coarse clock, a sync that shows the same time may have begun earlier.
         return self.pulled_at is not None and self.pulled_at > moment
 
+    def was_alive_since(self, moment: float) -> bool:
+        """Return whether it has run since a monotonic time. Its acks outlive a crash."""
+        return self.was_pulled_since(moment) or self.heard_at >= moment
+
 
 class PeerView:
     """This node's own entry and its peers. Thread-safe. Each list is a snapshot, and takes no lock.
 
     Attributes:
         own: This node's entry.
-        has_joined: Whether this node has caught up since it started; see readiness.py.
+        has_joined: Whether this node has caught up since it started; see lifecycle.py.
         has_full_copy: Whether this node has had everything that a joined peer had.
         is_clock_outvoted: Whether the clocks of most nodes disagree with ours.
-        failed_syncs: How many of this node's syncs have failed, in spite of any retries.
     """
 
     def __init__(self, own: Member, clock: Clock) -> None:
@@ -89,7 +100,6 @@ class PeerView:
         self.has_joined = False
         self.has_full_copy = False
         self.is_clock_outvoted = False
-        self.failed_syncs = 0
         self._clock = clock
         self._peers: dict[str, Peer] = {}  # by id; replaced as a whole, and never modified
 
@@ -121,3 +131,43 @@ class PeerView:
         """Return the member list for a heartbeat. It includes those that left, to spread that."""
         peers = self._peers.values()
         return [peer.member._replace(silent_s=round(self.silent_s(peer), 3)) for peer in peers]
+
+
+class Seeds:
+    """The addresses that each seed stands for, and what came of contacting them. Thread-safe."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self._lock = threading.Lock()  # guards `_outcomes`
+        # Until a seed's name has been resolved, it stands for itself.
+        self._outcomes: dict[str, Outcomes] = {name: {name: NO_RESPONSE} for name in names}
+
+    def set_addresses(self, name: str, addresses: Iterable[str]) -> None:
+        """Record what DNS has returned for a seed."""
+        with self._lock:
+            old = self._outcomes[name]
+            self._outcomes[name] = {address: old.get(address, NO_RESPONSE) for address in addresses}
+
+    def record_outcome(self, address: str, error: Exception | None) -> None:
+        """Record a response from any address, or a failure unless it has responded before."""
+        with self._lock:
+            for outcomes in self._outcomes.values():
+                if outcomes.get(address):
+                    outcomes[address] = error
+
+    def silent(self) -> dict[str, Exception]:
+        """Return the addresses of seeds that have never responded, each with the latest error.
+
+        One name may stand for many nodes, including this one, so all of them have to respond.
+        If it has both IPv4 and IPv6 addresses, as localhost does, either kind is enough.
+        """
+        silent = {}
+        with self._lock:
+            for outcomes in self._outcomes.values():
+                errors = {address: error for address, error in outcomes.items() if error}
+                if _families(errors) == _families(outcomes):
+                    silent.update(errors)
+        return silent
+
+
+def _families(addresses: Iterable[str]) -> set[str]:
+    return {"IPv6" if address.startswith("[") else "IPv4" for address in addresses}

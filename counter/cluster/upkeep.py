@@ -9,20 +9,24 @@ that are out of reach, and so may count their retries twice, or see deleted amou
 The decisions come first, as pure functions of a snapshot of the peers. Upkeep carries them out.
 """
 
+import logging
 import statistics
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from counter.cluster.guarded_time import GuardedClock
-from counter.cluster.membership import Peer, PeerView
+from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.model.retention import Policy
+from counter.process.clock import Clock
 from counter.process.logs import Throttle
 from counter.store.store import Store
 
+log = logging.getLogger("counter.upkeep")
+
 UPKEEP_INTERVAL_S = 5.0
 EXPIRY_GRACE_S = 60.0  # covers the skew, and requests that are under way
+JUMP_GUARD_S = 3600.0
 PULL_TIMEOUT_S = 5.0
 
 # How much of its limits a node fills while it waits for members that are out of reach.
@@ -69,6 +73,44 @@ def is_stable(vector: Vector, before: list[Peer], after: list[Peer]) -> bool:
     return is_same_membership and all(covers(peer.vector, vector) for peer in after)
 
 
+class GuardedClock:
+    """The Unix time, but slow to believe a jump ahead. For one thread at a time.
+
+    Deleting cannot be undone. If a lone node's clock were set a year ahead for a minute, and the
+    node believed it, all windows would be gone. So expiry keeps its own time, which passes at the
+    normal rate, and follows a jump only after a peer has shown the same time, or after an hour:
+
+        system clock    12:00   12:01   next year   next year   12:04
+        guarded time    12:00   12:01   12:02       12:03       12:04
+
+    Reads and writes use the system clock. The only cost is that memory may be freed an hour late.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._time = clock.time()
+        self._read_at = clock.monotonic()
+        self._jumped_at: float | None = None
+
+    def resume_from(self, saved_at: float) -> None:
+        """Continue from when a data file was saved, since a machine may boot with a wrong clock."""
+        self._time = min(self._time, saved_at)
+
+    def read(self, peer_times: Iterable[float]) -> float:
+        """Return the guarded time, given some times that the peers' clocks have shown."""
+        system_time, now = self._clock.time(), self._clock.monotonic()
+        self._time += now - self._read_at
+        self._read_at = now
+        is_plausible = system_time <= max([self._time, *peer_times]) + MAX_SKEW_S
+        has_lasted = self._jumped_at is not None and now - self._jumped_at >= JUMP_GUARD_S
+        if is_plausible or has_lasted:
+            self._time, self._jumped_at = system_time, None
+        elif self._jumped_at is None:
+            self._jumped_at = now
+            log.info("the clock is %d s ahead of what was expected", system_time - self._time)
+        return self._time
+
+
 @dataclass
 class Upkeep:
     """Frees memory as far as the rule above allows. For one thread at a time."""
@@ -78,7 +120,7 @@ class Upkeep:
     peers: PeerView
     pull_from: Callable[[list[Peer], float], list[Peer]]  # returns those that were late
     clock: GuardedClock
-    log: Throttle
+    warnings: Throttle
 
     def run(self) -> None:
         """Free what can be freed. Runs every few seconds."""
@@ -115,7 +157,7 @@ class Upkeep:
         self, what: str, now: float, peers: list[Peer], is_under_pressure: bool
     ) -> float | None:
         if is_under_pressure and not all(peer.is_reachable for peer in peers):
-            self.log.warn(NOT_WAITING, what)
+            self.warnings.warn(NOT_WAITING, what)
         return expiry_time(now, peers, wait_for_absent=not is_under_pressure)
 
     def collect_garbage(self) -> None:
@@ -131,6 +173,6 @@ class Upkeep:
         late = self.pull_from(present, PULL_TIMEOUT_S)
         is_safe = not late and is_stable(vector, before=present, after=self.peers.known())
         if is_under_pressure and not is_safe:
-            self.log.warn(NOT_WAITING, "deleted counters")
+            self.warnings.warn(NOT_WAITING, "deleted counters")
         if is_safe or is_under_pressure:
             self.store.collector.collect(stable=vector)

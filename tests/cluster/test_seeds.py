@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.cluster.seeds import Seeds
+from counter.cluster.membership import Seeds
 from counter.errors import PeerError
 
 TIMEOUT = PeerError("timed out")

@@ -5,8 +5,7 @@ import threading
 
 import pytest
 
-from counter.cluster.guarded_time import JUMP_GUARD_S, GuardedClock
-from counter.cluster.upkeep import Upkeep
+from counter.cluster.upkeep import JUMP_GUARD_S, GuardedClock, Upkeep
 from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import new_id

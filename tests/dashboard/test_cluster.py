@@ -106,7 +106,7 @@ def test_requests_that_time_out_slow_down_the_polling(page, node):
 def test_wrong_clock_leaves_only_plain_counters_readable(page, node, monkeypatch):
     node.post("/increments", json={"visits@1d": 1, "orders": 5})
     page.open(node)
-    monkeypatch.setattr("counter.cluster.readiness.is_clock_outvoted", lambda peers: True)
+    monkeypatch.setattr("peers._is_clock_outvoted", lambda peers: True)
     page.wait_for(".tile .notes", "clock differs")
     assert page.read_tiles() == ["orders 5", "visits –"]
 

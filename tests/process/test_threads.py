@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from counter.process.threads import Progress, Threads
+from counter.process.threads import Progress, Threads, WorkerPool
 from tests.helpers import DEADLINE_S, wait_until
 
 
@@ -28,7 +28,7 @@ class Jobs:
     def __init__(self, threads):
         self.may_end = threading.Event()
         self.started = queue.SimpleQueue()
-        self.pool = threads.new_pool("test", 2, self._work)
+        self.pool = WorkerPool(threads, "test", 2, self._work)
 
     def _work(self, job):
         self.started.put(job)
@@ -92,7 +92,6 @@ def test_a_repeated_task_runs_again_after_it_has_failed(threads, caplog):
 
 def test_stop_wakes_and_joins_every_kind_of_thread(threads, jobs):
     threads.repeat("test-pausing", lambda: None, pause_s=9999)
-    threads.repeat("test-waiting", lambda: None, pause_s=0, when=threading.Event())
     jobs.start("a")
     threads.stop(DEADLINE_S)
     assert list_threads("test-") == []

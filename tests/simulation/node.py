@@ -191,10 +191,8 @@ class VirtualThreads(Threads):
     def spawn(self, name: str, task: Callable[[], object], wake: object = None) -> None:
         self._node.network.spawn(self._node, task)
 
-    def repeat(self, name: str, task: Callable[[], object], *, pause_s: float, when=None) -> None:
-        if when is None:
-            pause_s = max(pause_s, self._node.network.min_pause_s)
-        super().repeat(name, task, pause_s=pause_s, when=when)
+    def repeat(self, name: str, task: Callable[[], object], *, pause_s: float) -> None:
+        super().repeat(name, task, pause_s=max(pause_s, self._node.network.min_pause_s))
 
 
 @contextlib.contextmanager
@@ -219,7 +217,6 @@ def isolated_from_the_system(network: "Network") -> Iterator[None]:
         time=lambda: current_node().now(), monotonic=lambda: network.now, sleep=network.sleep
     )
     replacements = {
-        "replication.threading": virtual_threading,
         "counter.process.threads.threading": virtual_threading,
         "counter.process.threads.queue": SimpleNamespace(SimpleQueue=partial(Queue, network)),
         "counter.process.threads.time": virtual_time,

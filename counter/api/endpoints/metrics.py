@@ -11,6 +11,7 @@ from counter import __version__
 from counter.api.access import Grant
 from counter.api.monitor import Monitor
 from counter.api.router import Request
+from counter.cluster.lifecycle import Replication
 from counter.cluster.membership import PeerView
 from counter.config import Config
 from counter.disk.datafile import DataFile
@@ -33,6 +34,7 @@ class Metrics:
     config: Config
     store: Store
     peers: PeerView
+    replicator: Replication
     data_file: DataFile | None
     connections: ConnectionTable
     monitor: Monitor
@@ -89,7 +91,7 @@ class Metrics:
             unconfirmed[labels] = self.store.ownership.estimate_unconfirmed(peer.vector)
             skews[labels] = peer.skew_s
         yield "peers", "Peers, by state.", states
-        yield "syncs_failed_total", "Syncs that were given up.", {"": self.peers.failed_syncs}
+        yield "syncs_failed_total", "Syncs that were given up.", {"": self.replicator.failed_syncs}
         yield "peer_unconfirmed_increments", "Our increments that a peer lacks.", unconfirmed
         yield "peer_clock_skew_seconds", "How far a peer's clock is ahead of ours.", skews
 
