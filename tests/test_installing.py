@@ -58,8 +58,8 @@ def test_installed_command_runs_a_node_with_its_dashboard(checkout, start_proces
     run_program(tmp_path / "installed/bin/pip", "install", ".")
     node = start_process(program=[tmp_path / "installed/bin/counter-server"]).client
     assert node.post("/increment").json()["count"] == 1
-    for path in "/dashboard/main.js", "/openapi.json":
-        assert node.get(path).ok
+    assert "dashboard/main.js" in node.get("/", headers={"Accept": "text/html"}).text
+    assert node.get("/openapi.json").ok
 
 
 @pytest.mark.parametrize("project", [".", "./client"])
