@@ -22,6 +22,7 @@ log = logging.getLogger("counter.node")
 HOLD_S = 2.0  # this soon after the start, a request waits for the node to join
 HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
 LEAVE_TIMEOUT_S = 1.0
+CATCHING_UP = "it is fetching the counts from a peer"
 
 
 class Discovery(Protocol):
@@ -100,7 +101,7 @@ class Lifecycle:
         # A peer that is itself still joining may have counts too, from its data file.
         sources = [peer for peer in peers if peer.has_joined or not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
-            return "it is fetching the counts from a peer"
+            return CATCHING_UP
         if any(isinstance(error, PeerRefused) for error in seed_errors):
             return "a seed refuses it"
         awaited = [peer for peer in peers if peer.member.has_silent_seeds or not peer.has_synced]
@@ -140,6 +141,15 @@ class Lifecycle:
         """Raise Rejected if a request that depends on the counts has to go elsewhere."""
         if self.is_joining():
             raise Rejected(Reason.NOT_READY, "this node is still catching up; try another one")
+
+    def require_writable(self, *, needs_counts: bool) -> None:
+        """Raise Rejected if a write has to go elsewhere.
+
+        A node that is cut off counts on its own. One that is catching up may be about to inherit a
+        replica, and should not begin another; see crdt/ownership.py.
+        """
+        if self.is_joining() and (needs_counts or self._find_obstacle() == CATCHING_UP):
+            self.require_joined()
 
     def require_clock(self) -> None:
         """Raise Rejected if a request that depends on the time has to go elsewhere."""
