@@ -39,7 +39,7 @@ def new_idle_node(post=None):
     runtime = Runtime(clock=ManualClock())
     runtime.threads.stopping.set()
     node = build_node(Config(advertise="h1:1"), post, runtime)
-    node.lifecycle.start(port=1)
+    node.gossip.start(port=1)
     node.peers.merge([PEER])
     return node
 

@@ -16,7 +16,7 @@ from counter.cluster.membership import PeerView
 from counter.crdt.table import Vector, WriteId
 from counter.disk.datafile import DataFile
 from counter.errors import Invalid, Reason, Rejected
-from counter.process.clock import Clock
+from counter.process.system import Clock
 from counter.process.threads import Progress
 
 # The query parameters for each.

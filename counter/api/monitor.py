@@ -5,7 +5,7 @@ import threading
 from collections import Counter
 
 from counter.errors import Rejected
-from counter.process.clock import Clock
+from counter.process.system import Clock
 
 log = logging.getLogger("counter.limits")
 

@@ -5,7 +5,7 @@ stopped could be the last that has the counts.
 """
 
 import logging
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Protocol
 
 from counter.cluster.membership import Peer, PeerView, Seeds
@@ -13,7 +13,7 @@ from counter.cluster.upkeep import Upkeep
 from counter.config import Config
 from counter.crdt.table import WriteId, covers
 from counter.errors import PeerRefused, Reason, Rejected
-from counter.process.clock import Clock
+from counter.process.system import Clock
 from counter.process.threads import Progress
 from counter.store.store import Store
 
@@ -28,7 +28,6 @@ CATCHING_UP = "it is fetching the counts from a peer"
 class Discovery(Protocol):
     """What the package needs from Gossip. It never imports peers.py."""
 
-    def start(self, port: int) -> None: ...
     def contact_seeds(self) -> None: ...
     def announce_joined(self) -> None: ...
     def leave(self, timeout_s: float) -> None: ...
@@ -58,17 +57,14 @@ class Lifecycle:
     upkeep: Upkeep
     clock: Clock
     progress: Progress
-    is_stopping: bool = field(default=False, init=False)
-    _started_at: float = field(default=0.0, init=False)
 
-    def start(self, port: int) -> None:
-        """Announce this node. Call this once its port is open, and before its threads start."""
+    def __post_init__(self) -> None:
+        self.is_stopping = False
         self._started_at = self.clock.monotonic()
-        self.gossip.start(port)
 
     @property
     def uptime_s(self) -> float:
-        """The time since start()."""
+        """The time since this node was built, which is after it has loaded its data file."""
         return self.clock.monotonic() - self._started_at
 
     # Joining

@@ -1,6 +1,7 @@
 """What a node knows about its peers and its seeds. peers.py keeps it up to date."""
 
 import enum
+import math
 import threading
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -8,7 +9,7 @@ from dataclasses import dataclass, field
 from counter.cluster.rpc import Member
 from counter.crdt.table import Vector
 from counter.errors import PeerError
-from counter.process.clock import Clock
+from counter.process.system import Clock
 
 MAX_SKEW_S = 30.0  # clocks that differ by less than this agree
 NO_RESPONSE = PeerError("no response")
@@ -48,7 +49,7 @@ class Peer:
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
     synced_until: float | None = None
-    pulled_at: float | None = None
+    pulled_at: float = -math.inf
 
     @property
     def id(self) -> str:
@@ -75,14 +76,9 @@ class Peer:
         """Whether we have ever had everything that it had."""
         return self.synced_until is not None
 
-    def was_pulled_since(self, moment: float) -> bool:
-        """Return whether we have everything that it had at a time on our monotonic clock."""
-        # With a coarse clock, a sync that shows the same time may have begun earlier.
-        return self.pulled_at is not None and self.pulled_at > moment
-
     def was_alive_since(self, moment: float) -> bool:
         """Return whether it has run since a monotonic time. Its acks outlive a crash."""
-        return self.was_pulled_since(moment) or self.heard_at >= moment
+        return self.pulled_at > moment or self.heard_at >= moment
 
 
 class PeerView:

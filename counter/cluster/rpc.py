@@ -17,6 +17,7 @@ import re
 import ssl
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Annotated, NamedTuple
 
 import requests
@@ -107,8 +108,7 @@ class Message(NamedTuple):
         try:
             fields, row_count = next(documents, [None, 0])
             message: Message = schema.parse(Message, fields)
-            pages = (map(decoding.parse_row, page) for page in documents)
-            rows = list(_check_rows(pages, message.vector))
+            rows = list(_parse_rows(chain.from_iterable(documents), message.vector))
             if len(rows) != row_count:
                 raise ValueError(f"it has {len(rows)} of its {row_count!a:.20} rows")
             if not covers(message.vector, message.purged):
@@ -136,16 +136,15 @@ def _encode_page(rows: list[Row]) -> Iterator[bytes]:
         yield from _encode_page(rows[half:])
 
 
-def _check_rows(pages: Iterable[Iterable[Row]], vector: Vector) -> Iterator[Row]:
+def _parse_rows(encoded_rows: Iterable[object], vector: Vector) -> Iterator[Row]:
     """Yield the rows. Those of each replica must be in order, and within the sender's vector."""
     latest: Vector = {}
-    for page in pages:
-        for row in page:
-            is_in_order = row.seq > latest.get(row.replica, 0)
-            if not (is_in_order and row.is_in(vector)):
-                raise ValueError(f"row {row.seq} of {row.replica!a} is out of place")
-            latest[row.replica] = row.seq
-            yield row
+    for row in map(decoding.parse_row, encoded_rows):
+        is_in_order = row.seq > latest.get(row.replica, 0)
+        if not (is_in_order and row.is_in(vector)):
+            raise ValueError(f"row {row.seq} of {row.replica!a} is out of place")
+        latest[row.replica] = row.seq
+        yield row
 
 
 @dataclass(frozen=True)

@@ -18,8 +18,8 @@ from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.model.retention import Policy
-from counter.process.clock import Clock
 from counter.process.logs import Throttle
+from counter.process.system import Clock
 from counter.store.store import Store
 
 log = logging.getLogger("counter.upkeep")
@@ -36,12 +36,7 @@ GARBAGE_PRESSURE = 0.1
 NOT_WAITING = "memory is filling up: freeing %s without waiting for absent peers"
 
 
-def read_clocks(now: float, peers: list[Peer]) -> list[float]:
-    """Return the time on our clock, and on that of each active peer."""
-    return [now, *(now + peer.skew_s for peer in peers if peer.is_active)]
-
-
-def expiry_time(now: float, peers: list[Peer], *, wait_for_absent: bool) -> float | None:
+def expiry_time(clocks: list[float], awaited: list[Peer]) -> float | None:
     """Return a time that has passed for every member, or None if nothing may expire yet.
 
     A peer's time stops where we last had all of its rows. If it is 12:00 here, B's clock says
@@ -49,12 +44,11 @@ def expiry_time(now: float, peers: list[Peer], *, wait_for_absent: bool) -> floa
     11:57 without waiting for C. So a clock that runs ahead destroys nothing, and two nodes that
     counted the same request keep their idempotency records until they have met.
     """
-    times = read_clocks(now, peers)
-    for peer in peers:
-        if peer.is_reachable or wait_for_absent:
-            if peer.synced_until is None:
-                return None
-            times.append(peer.synced_until)
+    times = list(clocks)
+    for peer in awaited:
+        if peer.synced_until is None:
+            return None
+        times.append(peer.synced_until)
     return min(times) - EXPIRY_GRACE_S
 
 
@@ -131,34 +125,28 @@ class Upkeep:
 
     def expire(self) -> None:
         """Free the windows and the idempotency records that have expired for every member."""
-        peers = self.peers.known()
+        config, usage, peers = self.config, self.store.usage(), self.peers.known()
         reachable = [peer for peer in peers if peer.is_reachable]
         now = self.clock.read(peer.synced_until for peer in reachable if peer.synced_until)
-        self._expire_windows(now, peers)
-        self._expire_keys(now, peers)
+        clocks = [now, *(now + peer.skew_s for peer in peers if peer.is_active)]
 
-    def _expire_windows(self, now: float, peers: list[Peer]) -> None:
-        config, usage = self.config, self.store.usage()
+        def find_awaited(what: str, is_under_pressure: bool) -> list[Peer]:
+            if is_under_pressure and reachable != peers:
+                self.warnings.warn(NOT_WAITING, what)
+            return reachable if is_under_pressure else peers
+
         fullness = max(usage.counters / config.max_counters, usage.windows / config.max_windows)
-        earliest = self._expiry_time("old windows", now, peers, fullness >= WINDOWS_PRESSURE)
+        earliest = expiry_time(clocks, find_awaited("old windows", fullness >= WINDOWS_PRESSURE))
         if earliest is not None:
-            policies, latest = retention_policies(config, peers), max(read_clocks(now, peers))
-            self.store.collector.expire_windows(policies, earliest=earliest, latest=latest)
+            policies = retention_policies(config, peers)
+            self.store.collector.expire_windows(policies, earliest=earliest, latest=max(clocks))
 
-    def _expire_keys(self, now: float, peers: list[Peer]) -> None:
-        fullness = self.store.usage().idempotency_keys / self.config.max_idempotency_keys
-        before = self._expiry_time("idempotency keys", now, peers, fullness >= KEYS_PRESSURE)
+        fullness = usage.idempotency_keys / config.max_idempotency_keys
+        before = expiry_time(clocks, find_awaited("idempotency keys", fullness >= KEYS_PRESSURE))
         if fullness >= 1:  # our peers' keys must not pile up here, even if one clock is slow
-            before = statistics.median_low(read_clocks(now, peers))
+            before = statistics.median_low(clocks)
         if before is not None:
             self.store.collector.expire_keys(before)
-
-    def _expiry_time(
-        self, what: str, now: float, peers: list[Peer], is_under_pressure: bool
-    ) -> float | None:
-        if is_under_pressure and not all(peer.is_reachable for peer in peers):
-            self.warnings.warn(NOT_WAITING, what)
-        return expiry_time(now, peers, wait_for_absent=not is_under_pressure)
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from counter.cluster.signing import MIN_SECRET_BYTES
-from counter.process.clock import Clock
+from counter.process.system import Clock
 from counter.store.store import Store
 from tests.helpers import HOUR, UNREACHABLE, add, get_problem, wait_until, write_private
 

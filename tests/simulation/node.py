@@ -75,7 +75,7 @@ class Node(Process):
             with mock.patch("counter_server.CounterServer") as server_class:
                 server = counter_server.build_server(self.app, mock.Mock(), Tokens(None))
             *_, self._handle, _handle_peer = server_class.call_args.args
-            self.app.lifecycle.start(config.port)
+            self.app.gossip.start(config.port)
             counter_server.start_threads(self.app, server)
 
     @contextlib.contextmanager

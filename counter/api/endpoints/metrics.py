@@ -17,7 +17,7 @@ from counter.config import Config
 from counter.disk.datafile import DataFile
 from counter.http.connections import ConnectionTable
 from counter.http.exchange import Response
-from counter.process.clock import Clock
+from counter.process.system import Clock
 from counter.store.store import Store
 
 MAX_VALUES = 1000
