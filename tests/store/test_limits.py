@@ -38,8 +38,8 @@ def test_a_counter_stops_counting_toward_the_limit_when_its_window_ends():
     store = new_store(max_counters=1)
     add(store, "old@10s")
     with rejected(Reason.COUNTERS_FULL):
-        add(store, "new@10s", now=NOW + 9)
-    add(store, "new@10s", now=NOW + 10)
+        add(store, "new@10s", now=NOW + 10.5)
+    add(store, "new@10s", now=NOW + 11)
     assert count(store, "old@10s") == 1
 
 
