@@ -8,7 +8,7 @@ from counter.api.monitor import Monitor
 from counter.cluster.rpc import Body, Handler, Message
 from counter.cluster.signing import REQUEST, RESPONSE, Signer
 from counter.errors import Reason, Rejected
-from counter.http.exchange import HttpRequest, Problem, Response, to_problem
+from counter.http.exchange import HttpRequest, Response
 from counter.process.logs import Throttle
 
 
@@ -23,19 +23,19 @@ class PeerGateway:
     log: Throttle
 
     def handle(self, http: HttpRequest, body: Iterator[bytes]) -> Response:
-        """Return the response to a peer's request, or raise Problem. No stranger's body is read."""
+        """Respond to a peer's request, or raise Rejected. No stranger's body is read."""
         handler = self.handlers.get(http.target)
+        label = http.target if handler else "other"
         try:
             self.browsers.check(http.method, http.headers)
             key = self.signer.accept(http.target, http.headers)
             if handler is None:
-                raise Problem(404, "no such internal path")
+                raise Rejected(Reason.NOT_FOUND, "no such internal path")
             response = handler(Message.decode(key.verify(REQUEST, body)))
         except Rejected as rejected:
-            problem = to_problem(rejected)
-            self.monitor.record_response(http.target if handler else "other", problem.status)
+            self.monitor.record_response(label, rejected.reason.status)
             if rejected.reason is Reason.NOT_A_PEER:
                 self.log.warn("refused a node: reason=%s", rejected.detail)
-            raise problem from None
-        self.monitor.record_response(http.target, 200)
+            raise
+        self.monitor.record_response(label, 200)
         return Response(Body(key, RESPONSE, response).content())

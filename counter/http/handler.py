@@ -10,9 +10,10 @@ from http.server import BaseHTTPRequestHandler
 from io import BufferedReader
 from typing import Any
 
+from counter.errors import Invalid, Reason, Rejected
 from counter.http import parsing
 from counter.http.connections import CLIENT_TIMEOUT_S, LINGER_S, ConnectionTable
-from counter.http.exchange import HttpRequest, Problem, Response
+from counter.http.exchange import HttpRequest, Response, error_response
 from counter.http.parsing import BLOCK_BYTES
 
 MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a limit on its lines
@@ -35,26 +36,26 @@ def _format_head(response: Response, framing: str) -> bytes:
     return f"{head}Cache-Control: no-store\r\n\r\n".encode("latin-1")
 
 
-def _format_refusal(problem: Problem) -> bytes:
+def _format_refusal(rejected: Rejected) -> bytes:
     """Return the whole of a response after which the connection is closed."""
-    response = problem.to_response()
+    response = error_response(rejected)
     assert isinstance(response.body, bytes)
     framing = f"Connection: close\r\nContent-Length: {len(response.body)}\r\n"
     return _format_head(response, framing) + response.body
 
 
-def refuse(connection: socket.socket, problem: Problem) -> None:
+def refuse(connection: socket.socket, rejected: Rejected) -> None:
     """Tell a new connection that there is no room, if that takes no waiting, and close it."""
     with connection, contextlib.suppress(OSError):
         connection.setblocking(False)
-        connection.send(_format_refusal(problem))
+        connection.send(_format_refusal(rejected))
         connection.recv(BLOCK_BYTES)  # closing with unread input would lose the response
 
 
 class RequestHandler(BaseHTTPRequestHandler):
     """Serves the requests on one connection, in its own thread.
 
-    Raising Problem in any method sends that response and closes the connection.
+    Raising Rejected in any method sends an error response and closes the connection.
     """
 
     disable_nagle_algorithm = True
@@ -75,15 +76,15 @@ class RequestHandler(BaseHTTPRequestHandler):
         with contextlib.suppress(OSError):  # the client has gone, or has been evicted
             try:
                 super().handle()
-            except Problem as problem:
-                self._send(_format_refusal(problem))
+            except Rejected as rejected:
+                self._send(_format_refusal(rejected))
                 self._linger()
 
     def handle_one_request(self) -> None:
         """Wait for a request to begin. The base class then calls parse_request() and do_*()."""
         arrived = self.rfile.peek(1)
         if arrived.startswith(TLS_HANDSHAKE):
-            raise Problem(400, "this port speaks HTTP, not HTTPS")
+            raise Invalid("this port speaks HTTP, not HTTPS")
         if b"\r\n\r\n" not in arrived:
             self._table.wait(self.connection, CLIENT_TIMEOUT_S)  # for the rest of the head
         super().handle_one_request()
@@ -120,7 +121,8 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
         """Report an error that the base class has found as a problem document, not as HTML."""
-        raise Problem(code, message or HTTPStatus(code).description)
+        reason = Reason.LINE_TOO_LONG if code == 414 else Reason.UNKNOWN_METHOD  # it finds no other
+        raise Rejected(reason, message or HTTPStatus(code).description)
 
     def log_message(self, format: str, *args: Any) -> None:
         """Stay silent about a connection that timed out, which is all that the base class logs."""

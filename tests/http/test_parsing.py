@@ -6,8 +6,8 @@ import re
 
 import pytest
 
+from counter.errors import Rejected
 from counter.http import parsing
-from counter.http.exchange import Problem
 from counter.http.parsing import MAX_HEADER_BYTES, body_length, read_body, read_head
 
 MAX_BODY_BYTES = 10_000
@@ -95,8 +95,8 @@ def parse_requests(data, step):
                 head = read_head(line, rfile)
                 body = b"".join(read_body(rfile, body_length(head), MAX_BODY_BYTES))
                 requests.append((head.method, head.target, body))
-    except Problem as error:
-        return requests, error.status
+    except Rejected as error:
+        return requests, error.reason.status
     return requests, None
 
 

@@ -18,7 +18,7 @@ from counter.api.params import MAX_BATCH, check_integer, parse_json, parse_time
 from counter.api.router import Request
 from counter.api.writes import Writer, render_result
 from counter.errors import Invalid, Rejected
-from counter.http.exchange import Response, json_response, to_problem
+from counter.http.exchange import Response, describe_problem, json_response
 from counter.model.calendars import Calendar, Span
 from counter.model.names import PLAIN, Name, parse_name
 from counter.store.operations import Entry, Write
@@ -94,4 +94,4 @@ def _require_whole_window(entry: Entry, at: Span, calendar: Calendar) -> None:
 
 
 def _describe(rejections: dict[int, Rejected]) -> list[dict[str, object]]:
-    return [{"row": row, **to_problem(rejections[row]).to_document()} for row in sorted(rejections)]
+    return [{"row": row, **describe_problem(rejections[row])} for row in sorted(rejections)]

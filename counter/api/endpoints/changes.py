@@ -5,8 +5,8 @@ from counter.api.params import MAX_BATCH, check_integer, parse_json
 from counter.api.router import Request
 from counter.api.writes import Action, Writer, render_result, render_write
 from counter.crdt.table import WriteId
-from counter.errors import Invalid
-from counter.http.exchange import Problem, Response, json_response
+from counter.errors import Invalid, Reason, Rejected
+from counter.http.exchange import Response, json_response
 from counter.model.names import Name, parse_name
 from counter.store.store import Store
 
@@ -47,7 +47,7 @@ def show_increment(store: Store, request: Request) -> Response:
     """GET /increments/ID: say whether this node has applied a write."""
     write_id = WriteId.parse(request.id)
     if write_id is None or not write_id.is_in(store.vector()):
-        raise Problem(404, "this node has not applied an increment with this id")
+        raise Rejected(Reason.NOT_FOUND, "this node has not applied an increment with this id")
     return json_response({"id": str(write_id), "applied": True})
 
 

@@ -12,8 +12,8 @@ from counter.cluster.lifecycle import Lifecycle
 from counter.cluster.membership import Peer, PeerState, PeerView
 from counter.config import Config
 from counter.disk.datafile import DataFile
-from counter.errors import Rejected
-from counter.http.exchange import Problem, Response, json_response
+from counter.errors import Reason, Rejected
+from counter.http.exchange import Response, json_response
 from counter.model.names import parse_name
 from counter.store.store import Store
 
@@ -56,7 +56,7 @@ class Status:
         request.grant.require("" in request.grant.write, "forget a peer")
         peer = self.peers.get(request.id)
         if peer is None or peer.state is not PeerState.DEAD:
-            raise Problem(404, "no dead peer has this id; GET /peers lists them")
+            raise Rejected(Reason.NOT_FOUND, "no dead peer has this id; GET /peers lists them")
         self.forget(peer)
         return json_response({"id": request.id, "state": "left"})
 

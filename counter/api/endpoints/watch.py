@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from counter.api.access import Tokens
 from counter.api.reads import Reader
 from counter.api.router import Request
-from counter.errors import Rejected
+from counter.errors import Reason, Rejected
 from counter.http.connections import ConnectionTable
-from counter.http.exchange import Problem, Response
+from counter.http.exchange import Response
 
 KEEP_ALIVE_S = 15
 STREAM_FRACTION = 0.9  # of --max-connections
@@ -22,7 +22,7 @@ def watch(
     """GET /watch[/NAME]: stream a counter's value, and each change."""
     fraction = ANONYMOUS_STREAM_FRACTION if request.grant.is_anonymous else STREAM_FRACTION
     if len(connections.streams) >= math.ceil(fraction * connections.limit):
-        raise Problem(503, "the other connections are kept for requests", "connections-full")
+        raise Rejected(Reason.CONNECTIONS_FULL, "the other connections are kept for requests")
     reader.describe(request.name)  # raises now what could not be reported later
     headers = {"X-Accel-Buffering": "no"}  # or else nginx would hold the events back
     events = _poll(reader, tokens, request)
