@@ -138,7 +138,11 @@ class Lifecycle:
         if self.is_joining():
             raise Rejected(Reason.NOT_READY, "this node is still catching up; try another one")
 
-    def require_writable(self, *, needs_counts: bool) -> None:
+    def can_take_any_write(self) -> bool:
+        """Return whether require_writable() has nothing to object to, as is usual."""
+        return self.peers.has_joined and not self.peers.is_clock_outvoted
+
+    def require_writable(self, *, needs_counts: bool, needs_clock: bool) -> None:
         """Raise Rejected if a write has to go elsewhere.
 
         A node that is cut off counts on its own. One that is catching up may be about to inherit a
@@ -146,6 +150,8 @@ class Lifecycle:
         """
         if self.is_joining() and (needs_counts or self._find_obstacle() == CATCHING_UP):
             self.require_joined()
+        if needs_clock:
+            self.require_clock()
 
     def require_clock(self) -> None:
         """Raise Rejected if a request that depends on the time has to go elsewhere."""

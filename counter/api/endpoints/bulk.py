@@ -18,7 +18,7 @@ from counter.api.params import MAX_BATCH, check_integer, parse_json, parse_time
 from counter.api.router import Request
 from counter.api.writes import Writer, render_result
 from counter.errors import Invalid, Rejected
-from counter.http.exchange import Response, describe_problem, json_response
+from counter.http.exchange import Response, describe_problem, encode_json, json_response
 from counter.model.calendars import Calendar, Span
 from counter.model.names import PLAIN, Name, parse_name
 from counter.store.operations import Entry, Write
@@ -33,7 +33,8 @@ def write_rows(writer: Writer, monitor: Monitor, request: Request) -> Response:
         raise Invalid(f"the body must be a JSON array of 1 to {MAX_BATCH} rows")
     is_reset = request.query.choice("mode", "add", "set") == "set"
     is_dry_run = request.query.flag("dry_run")
-    now = writer.wait_until_writable(needs_counts=is_reset, needs_clock=True)
+    writer.lifecycle.require_writable(needs_counts=is_reset, needs_clock=True)
+    now = writer.clock.time()
 
     names, entries, rejections = _parse_rows(writer, rows, request.grant, now, is_reset=is_reset)
     write = Write(list(entries.values()), now)
@@ -48,13 +49,13 @@ def write_rows(writer: Writer, monitor: Monitor, request: Request) -> Response:
         if not is_dry_run:
             monitor.record_rejection(rejection)
     write.entries = [entry for number, entry in entries.items() if number not in rejections]
-    fields: dict[str, object] = {"rejected": _describe(rejections)}
+    rejected = _describe(rejections)
     if is_dry_run:
-        return json_response(fields)
+        return json_response({"rejected": rejected})
 
     change = writer.store.reset if is_reset else writer.store.increment
     result, confirmation = writer.apply(change, write, request.query)
-    return render_result(fields, result, confirmation)
+    return render_result(f'"rejected": {encode_json(rejected)}', result, confirmation)
 
 
 def _parse_rows(

@@ -6,7 +6,7 @@ from counter.api.router import Request
 from counter.api.writes import Action, Writer, render_result, render_write
 from counter.crdt.table import WriteId
 from counter.errors import Invalid, Reason, Rejected
-from counter.http.exchange import Response, json_response
+from counter.http.exchange import Response, encode_json, json_response
 from counter.model.names import Name, parse_name
 from counter.store.store import Store
 
@@ -23,7 +23,7 @@ def batch(writer: Writer, request: Request) -> Response:
     result, confirmation = writer.apply(writer.store.increment, write, request.query)
     names = [name.text for name, _ in amounts]
     counts = dict(zip(names, result.counts, strict=True))
-    return render_result({"counts": counts}, result, confirmation)
+    return render_result(f'"counts": {encode_json(counts)}', result, confirmation)
 
 
 def reset(writer: Writer, request: Request) -> Response:
@@ -61,7 +61,8 @@ def _parse_batch(request: Request) -> list[tuple[Name, int]]:
             amounts.append((parse_name(text), check_integer("the amount", amount)))
         except Invalid as error:
             raise Invalid(f"{text!r}: {error.detail}") from None
-    for name, _ in amounts:
-        if not request.grant.may_write(name):
-            raise request.grant.refusal(f"change {name.text}")
+    if "" not in request.grant.write:  # which covers every name
+        for name, _ in amounts:
+            if not request.grant.may_write(name):
+                raise request.grant.refusal(f"change {name.text}")
     return amounts
