@@ -56,7 +56,7 @@ class Confirmations:
 
     def parse(self, query: Query) -> WriteConcern | None:
         """Return the write concern in a query, if it has one. Raises Invalid."""
-        if query.keys().isdisjoint(CONFIRMATION):
+        if not query or query.keys().isdisjoint(CONFIRMATION):
             return None
         is_durable = query.flag("durable")
         if is_durable and self.data_file is None:

@@ -20,6 +20,7 @@ MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a l
 STREAM_PAUSE_S = 0.1
 MAX_PAUSES_PER_S = 1000  # for all streams together, so that many idle ones cost little
 
+METHODS = {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 PEER_PREFIX = "/internal/"
 PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
 TLS_HANDSHAKE = b"\x16"  # its first byte
@@ -60,7 +61,6 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     disable_nagle_algorithm = True
     rfile: BufferedReader
-    raw_requestline: bytes
 
     def __init__(
         self, clients: ClientHandler, peers: PeerHandler, table: ConnectionTable, *arguments: Any
@@ -81,27 +81,24 @@ class RequestHandler(BaseHTTPRequestHandler):
                 self._linger()
 
     def handle_one_request(self) -> None:
-        """Wait for a request to begin. The base class then calls parse_request() and do_*()."""
+        """Read a request, with a faster and stricter parser than that of the base class."""
         arrived = self.rfile.peek(1)
-        if arrived.startswith(TLS_HANDSHAKE):
-            raise Invalid("this port speaks HTTP, not HTTPS")
+        if not arrived:
+            self.close_connection = True
+            return
         if b"\r\n\r\n" not in arrived:
+            if arrived.startswith(TLS_HANDSHAKE):
+                raise Invalid("this port speaks HTTP, not HTTPS")
             self._table.wait(self.connection, CLIENT_TIMEOUT_S)  # for the rest of the head
-        super().handle_one_request()
-
-    def parse_request(self) -> bool:
-        """Read the headers with a faster and stricter parser than that of the base class."""
-        line = self.raw_requestline
+        line = self.rfile.readline(parsing.MAX_LINE_BYTES + 1)
         if line == b"\r\n":  # some clients send one after a body
             line = self.rfile.readline(parsing.MAX_LINE_BYTES + 1)
-        self._head = parsing.read_head(line, self.rfile)
-        self.command = self._head.method
-        return True
+        self._respond(parsing.read_head(line, self.rfile))
 
-    def respond(self) -> None:
-        """Pass the request to its handler, and send its response."""
-        request = self._head
-        del self._head, self.raw_requestline  # an idle connection must not keep a counter's name
+    def _respond(self, request: HttpRequest) -> None:
+        """Pass a request to its handler, and send the response."""
+        if request.method not in METHODS:
+            raise Rejected(Reason.UNKNOWN_METHOD, f"unsupported method {request.method}")
         length = parsing.body_length(request)
         if request.target.startswith(PEER_PREFIX):
             body = self._read_body(request, length, limit=math.inf)
@@ -116,16 +113,6 @@ class RequestHandler(BaseHTTPRequestHandler):
         else:
             self._send_stream(request, response, response.body)
         self._table.give_way()
-
-    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = respond
-
-    def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
-        """Report an error that the base class has found as a problem document, not as HTML."""
-        reason = Reason.LINE_TOO_LONG if code == 414 else Reason.UNKNOWN_METHOD  # it finds no other
-        raise Rejected(reason, message or HTTPStatus(code).description)
-
-    def log_message(self, format: str, *args: Any) -> None:
-        """Stay silent about a connection that timed out, which is all that the base class logs."""
 
     def _read_body(self, request: HttpRequest, length: int | None, limit: float) -> Iterator[bytes]:
         """Yield the body in blocks. After the last one, the connection counts as working."""
