@@ -1,5 +1,6 @@
 """The other ways to change counters: batches, resets and deletions."""
 
+from counter.api.access import Grant
 from counter.api.concerns import CONFIRMATION
 from counter.api.params import MAX_BATCH, check_integer, parse_json
 from counter.api.router import Request
@@ -18,11 +19,12 @@ DELETE = CONFIRMATION
 
 def batch(writer: Writer, request: Request) -> Response:
     """POST /increments: add to several counters atomically."""
-    amounts = _parse_batch(request)
-    write = writer.parse(request, Action.INCREMENT, amounts)
+    document = parse_json(request.http.body)
+    if not isinstance(document, dict) or not 0 < len(document) <= MAX_BATCH:
+        raise Invalid(f"the body must be a JSON object of 1 to {MAX_BATCH} names and amounts")
+    write = writer.parse(request, Action.INCREMENT, _parse_batch(document, request.grant))
     result, confirmation = writer.apply(writer.store.increment, write, request.query)
-    names = [name.text for name, _ in amounts]
-    counts = dict(zip(names, result.counts, strict=True))
+    counts = dict(zip(document, result.counts, strict=True))
     return render_result(f'"counts": {encode_json(counts)}', result, confirmation)
 
 
@@ -51,18 +53,15 @@ def show_increment(store: Store, request: Request) -> Response:
     return json_response({"id": str(write_id), "applied": True})
 
 
-def _parse_batch(request: Request) -> list[tuple[Name, int]]:
-    document = parse_json(request.http.body)
-    if not isinstance(document, dict) or not 0 < len(document) <= MAX_BATCH:
-        raise Invalid(f"the body must be a JSON object of 1 to {MAX_BATCH} names and amounts")
+def _parse_batch(document: dict[str, object], grant: Grant) -> list[tuple[Name, int]]:
     amounts = []
     for text, amount in document.items():
         try:
             amounts.append((parse_name(text), check_integer("the amount", amount)))
         except Invalid as error:
             raise Invalid(f"{text!r}: {error.detail}") from None
-    if "" not in request.grant.write:  # which covers every name
+    if "" not in grant.write:  # which covers every name
         for name, _ in amounts:
-            if not request.grant.may_write(name):
-                raise request.grant.refusal(f"change {name.text}")
+            if not grant.may_write(name):
+                raise grant.refusal(f"change {name.text}")
     return amounts
