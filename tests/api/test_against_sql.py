@@ -56,9 +56,10 @@ class Reports(RuleBasedStateMachine):
     def write_rows(self, node, rows, mode):
         body = [[f"{self.root}{page}@1d", str(day), amount] for page, day, amount in rows]
         self.write(node, "POST", "/bulk", {"mode": mode}, json=body)
-        for page, day, amount in rows:
-            if mode == "set":
+        if mode == "set":
+            for page, day, _ in rows:
                 self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
+        for page, day, amount in rows:
             self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
 
     @rule(node=nodes, page=pages, suffix=suffixes)

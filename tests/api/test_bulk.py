@@ -118,9 +118,9 @@ def test_set_replaces_only_the_windows_that_it_names(node):
         ]
 
 
-def test_the_last_row_for_a_window_sets_it(node):
+def test_several_rows_for_a_window_set_it_to_their_sum(node):
     node.post("/bulk?mode=set", json=[["a@1d", None, 5], ["a@24h", "2027-01-15", 7]])
-    assert node.count("a@1d") == 7
+    assert node.count("a@1d") == 12
 
 
 def test_set_rejects_a_time_within_a_window(node):

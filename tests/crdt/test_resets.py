@@ -64,9 +64,9 @@ def test_a_reset_leaves_the_other_windows_of_the_block():
     assert (count(store, "w@1h", NOW - HOUR), count(store, "w@1h")) == (11, 7)
 
 
-def test_of_two_values_for_one_window_the_last_applies():
+def test_two_values_for_one_window_add_up():
     store = new_store()
-    assert store.reset(new_write(store, {"w@1h": 1, "w@60m": 2})).counts == [2, 2]
+    assert store.reset(new_write(store, {"w@1h": 1, "w@60m": 2})).counts == [3, 3]
 
 
 def test_deleting_frees_a_name_and_spares_concurrent_increments():
