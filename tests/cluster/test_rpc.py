@@ -25,7 +25,7 @@ def new_row(seq):
 
 
 def new_large_row(seq):
-    additions = " ".join(["1000000,20818,1000000,1000000"] * 2000)
+    additions = " ".join(["1000000,20818,1000000,1000000,0"] * 2000)
     return Row(seq, seq, REPLICA, f"key{seq}", f"request - 1 60 {additions}")
 
 

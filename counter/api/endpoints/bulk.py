@@ -72,6 +72,7 @@ def _parse_rows(
             entry = writer.new_entry(name, amount, at, now)
             if is_reset and at:
                 _require_whole_window(entry, at, writer.calendar)
+            entry.row = number
             entries[number] = entry
         except Rejected as rejection:
             rejections[number] = rejection
