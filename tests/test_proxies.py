@@ -295,16 +295,15 @@ def test_anonymous_write_that_may_have_counted_is_not_retried(start_faulty_proxy
 
 
 @pytest.mark.parametrize("headers", [{}, OWNER])
-def test_body_survives_refused_connections(start_proxy, start_node, headers):
-    node = start_node()
+def test_body_survives_refused_connections(start_proxy, node, headers):
     proxy = start_proxy(["127.0.0.1:1", "127.0.0.1:2", node.address])
     for number in range(10):
         response = proxy.post(f"/increment/{number}", json={"amount": 5}, headers=headers)
         assert response.json()["count"] == 5
 
 
-def test_proxy_listens_only_on_loopback(start_proxy, start_node):
-    proxy = start_proxy([start_node().address] * 3)
+def test_proxy_listens_only_on_loopback(start_proxy, node):
+    proxy = start_proxy([node.address] * 3)
     _, _, port = proxy.address.rpartition(":")
     with socket.socket() as client:
         client.settimeout(1)
