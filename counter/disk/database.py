@@ -112,6 +112,7 @@ def claim(path: str) -> sqlite3.Connection:
     try:  # SQLite knows how to lock a file on every platform
         return lock.executescript("PRAGMA journal_mode = OFF; BEGIN EXCLUSIVE").connection
     except sqlite3.OperationalError:
+        lock.close()
         raise DataFileError(f"{path} is in use; give each node a file of its own") from None
 
 
