@@ -123,7 +123,7 @@ class Reports(RuleBasedStateMachine):
 
 # The nodes use the random module in their own threads, which Hypothesis blames on a strategy.
 @pytest.mark.filterwarnings("ignore:Do not use the `random` module")
-@pytest.mark.parametrize("examples", [3, pytest.param(200, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("examples", [3, *[pytest.param(40, marks=pytest.mark.heavy)] * 5])
 def test_reports_match_sql(noon, cluster, examples):
     options = settings(max_examples=examples, stateful_step_count=20, deadline=None, database=None)
     run_state_machine_as_test(lambda: Reports(cluster), settings=options)
