@@ -185,7 +185,8 @@ def test_suggested_retry_reuses_the_key(run, scripted_node, one_round, options):
 
 
 def test_status_of_a_healthy_node(run):
-    status, output, _ = run("status")
+    with run_node() as url:
+        status, output, _ = run("status", "--wait", 60, "--servers", url)
     assert status == 0
     assert re.fullmatch(r"http://\S+\t\S+\t0 of 0 peers in sync\tno data file\n", output)
 
