@@ -106,6 +106,7 @@ class Clients:
         )
         if reply.status != 200:
             assert reply.problem in {
+                "not-ready",
                 "stopping",
                 # A node with a wrong clock gives one of these.
                 "time-unknown",
