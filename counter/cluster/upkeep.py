@@ -82,27 +82,27 @@ class GuardedClock:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._time = clock.time()
+        self.time = clock.time()
         self._read_at = clock.monotonic()
         self._jumped_at: float | None = None
 
     def resume_from(self, saved_at: float) -> None:
         """Continue from when a data file was saved, since a machine may boot with a wrong clock."""
-        self._time = min(self._time, saved_at)
+        self.time = min(self.time, saved_at)
 
     def read(self, peer_times: Iterable[float]) -> float:
         """Return the guarded time, given some times that the peers' clocks have shown."""
         system_time, now = self._clock.time(), self._clock.monotonic()
-        self._time += now - self._read_at
+        self.time += now - self._read_at
         self._read_at = now
-        is_plausible = system_time <= max([self._time, *peer_times]) + MAX_SKEW_S
+        is_plausible = system_time <= max([self.time, *peer_times]) + MAX_SKEW_S
         has_lasted = self._jumped_at is not None and now - self._jumped_at >= JUMP_GUARD_S
         if is_plausible or has_lasted:
-            self._time, self._jumped_at = system_time, None
+            self.time, self._jumped_at = system_time, None
         elif self._jumped_at is None:
             self._jumped_at = now
-            log.info("the clock is %d s ahead of what was expected", system_time - self._time)
-        return self._time
+            log.info("the clock is %d s ahead of what was expected", system_time - self.time)
+        return self.time
 
 
 @dataclass

@@ -60,6 +60,7 @@ class Meta(NamedTuple):
     time_zone: str
     inode: str
     saved_at: float
+    guarded_time: float
     vector: Vector
     purged: Vector
     members: list[Member]
