@@ -2,10 +2,10 @@
 
 A message is one HTTP body of JSON Lines, each of which is signed; see signing.py.
 
-    [[sender, receiver, time, has_joined, vector, members, [], purged], 2300]    2,300 rows follow
-    [row, row, ...]                                                             a page of 1,000
-    [row, row, ...]                                                             a page of 1,000
-    [row, row, ...]                                                             a page of 300
+    [[sender, receiver, time, has_joined, vector, members, [], purged], 450]     450 rows follow
+    [row, row, ...]                                                             a page of 200
+    [row, row, ...]                                                             a page of 200
+    [row, row, ...]                                                             a page of 50
 
 Pages are encoded as they are sent and decoded as they arrive, without any lock. So neither node
 holds more than one page of JSON, and heartbeats go on between the pages. The receiver merges the
@@ -38,7 +38,7 @@ SYNC = "/internal/sync"
 
 MAX_PEERS = 250  # including those that are dead or have left; every heartbeat lists them all
 MAX_TEXT = 300  # characters in an address or a version
-ROWS_PER_PAGE = 1000
+ROWS_PER_PAGE = 200  # larger pages leave more memory behind in the threads that handle them
 MAX_PAGE_BYTES = MAX_LINE_BYTES // 2
 MAX_PROBLEM_BYTES = 1024
 PROBLEM_DETAIL = re.compile(r'"detail": ?"([^"]*)"')

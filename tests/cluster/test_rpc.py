@@ -53,7 +53,7 @@ def test_a_message_survives_any_cut_into_blocks(count, new_row):
 
 def test_a_message_without_its_last_page_is_rejected():
     *lines, _ = with_rows(2300).encode()
-    with pytest.raises(Invalid, match="2000 of its 2300 rows"):
+    with pytest.raises(Invalid, match="2200 of its 2300 rows"):
         Message.decode(lines)
 
 
