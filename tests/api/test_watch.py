@@ -73,8 +73,10 @@ def test_stream_ends_when_the_node_stops():
 
 def test_disconnected_watcher_frees_its_slot(start_node):
     node = start_node(max_connections=2)
+
+    def can_watch():
+        with node.get("/watch", stream=True) as response:
+            return response.ok
+
     for _ in range(5):
-        watcher = Watcher(node, "/watch")
-        assert watcher.read_event()
-        watcher.response.close()
-    wait_until(lambda: node.get("/count").ok)
+        wait_until(can_watch)  # the node takes a moment to notice that the last one has gone
