@@ -191,7 +191,9 @@ FAULTS = {
     "CounterMessagesRefused": {
         'counter_http_requests_total{route="/internal/heartbeat",status="403"}': "1+60x20"
     },
-    "CounterRequestsFail": {'counter_http_requests_total{route="/bulk",status="507"}': "_x13 1x7"},
+    "CounterRequestsFail": {
+        'counter_http_requests_total{route="/increments",status="507"}': "_x13 1x7"
+    },
     "CounterDataNotSaved": {"counter_data_ok": "0x20"},
     "CounterClocksDiffer": {'counter_peer_clock_skew_seconds{address="other"}': "-60x20"},
     "CounterLimitNear": {"counter_counters": "9x20", "counter_counters_limit": "10x20"},
@@ -232,7 +234,7 @@ def test_no_alert_fires_for_a_busy_node_or_an_old_error(tmp_path):
         {
             'counter_peer_unconfirmed_increments{address="other"}': " ".join(["5 9 7"] * 7),
             "counter_syncs_failed_total": "0x12 3x8",  # a peer has crashed
-            'counter_http_requests_total{route="/bulk",status="507"}': "1x20",
+            'counter_http_requests_total{route="/increments",status="507"}': "1x20",
         },
     )
     test["promql_expr_test"][0]["exp_samples"] = []
@@ -267,4 +269,4 @@ def test_alerts_and_panels_use_existing_metrics(start_node, tmp_path):
 def test_panel_of_writes_selects_the_routes_that_write():
     pattern = re.search('route=~"(.+?)"', list_panel_expressions()[0])[1]
     selected = {route.path for route in PUBLIC_ROUTES if re.fullmatch(pattern, route.path)}
-    assert selected == {"/increment[/NAME]", "/increments", "/bulk", "/reset[/NAME]"}
+    assert selected == {"/increment[/NAME]", "/increments", "/reset[/NAME]"}

@@ -166,9 +166,8 @@ def test_names_arrive_unchanged(proxy, name):
     assert response.json()["name"] == name.replace("%25", "%")
 
 
-def test_batches_and_bulk_writes_are_counted(proxy):
-    assert proxy.post("/increments", json={NAMES[0]: 2}, headers=OWNER).ok
-    assert proxy.post("/bulk", json=[[NAMES[1], None, 3]], headers=OWNER).ok
+def test_batches_are_counted(proxy):
+    assert proxy.post("/increments", json={NAMES[0]: 2, NAMES[1]: 3}, headers=OWNER).ok
     assert count_views(proxy) == 5
 
 

@@ -154,13 +154,14 @@ class Counters:
             replace: Set the counters or windows instead of adding to them.
             dry_run: Only find out which rows would be skipped.
         """
-        body = f"[{','.join(row.to_json() for row in rows)}]".encode()
+        body, in_order = values.encode_batch(rows)
         query = {"mode": "set" if replace else None, "dry_run": dry_run or None}
-        request = Request("POST", "/bulk", query, name=rows[0].name if rows else "", body=body)
+        first = rows[0].name if rows else ""
+        request = Request("POST", "/increments", query, name=first, body=body, is_lenient=True)
         response = self._write(request, **options)
         rejections = response.fields.get("rejected", [])
         return Receipt(
-            rejected=[(rows[each["row"]], each["detail"]) for each in rejections],
+            rejected=[(in_order[each["entry"]], each["detail"]) for each in rejections],
             replayed=response.is_replay,
             confirmed=response.http.status == 200,
         )

@@ -67,7 +67,7 @@ def test_batch_keeps_its_key_if_it_may_have_counted(
     buffer.add("y")
     assert [buffer.flush(60) for _ in failures] == [False] * len(failures)
     assert buffer.flush(60)
-    assert {request.body for request in node.requests} == {b'[["x", null, 1],["y", null, 1]]'}
+    assert {request.body for request in node.requests} == {b'{"x": 1, "y": 1}'}
     assert len(set(node.keys)) == distinct_keys
 
 
@@ -139,7 +139,7 @@ def test_sums_survive_a_temporary_rejection(scripted_node, connect, one_round, r
     buffer.add("a")
     assert buffer.pending == {"a": 2}
     assert buffer.flush(60)
-    assert [request.body for request in node.requests[1:]] == [b'[["a", null, 1]]'] * 2
+    assert [request.body for request in node.requests[1:]] == [b'{"a": 1}'] * 2
 
 
 def test_adding_to_a_closed_buffer_restarts_it(counters):
@@ -171,7 +171,7 @@ def test_each_sum_goes_to_its_counters_node(scripted_node):
                 buffer.add(f"spread/{number}")
         for node in nodes:
             [request] = node.requests
-            assert {counters.node_for(name) for name, *_ in json.loads(request.body)} == {str(node)}
+            assert {counters.node_for(name) for name in json.loads(request.body)} == {str(node)}
 
 
 def test_more_sums_than_fit_in_one_request(counters):

@@ -27,7 +27,9 @@ COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")  # a prefix may be #tag or c#/
 HOST = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]*?)\.?)(?::[0-9]*)?", re.ASCII)
 # The names that no attacker can register: RFC 6761's, and those in the usual /etc/hosts.
 LOCAL_NAME = re.compile(r"(.*\.|ip6-)?localhost|localhost[46]?(\.localdomain[46]?)?|ip6-loopback")
-ALLOWED_HEADERS = "Authorization, Content-Type, Idempotency-Key, Idempotency-TTL, Idempotency-Time"
+ALLOWED_HEADERS = (
+    "Authorization, Content-Type, Idempotency-Key, Idempotency-TTL, Idempotency-Time, Prefer"
+)
 MAX_ORIGIN = 300  # characters; a proxy takes a response with huge headers for a failed node
 
 

@@ -127,10 +127,14 @@ class Lifecycle:
 
     # What a request may require
 
-    def is_joining(self) -> bool:
-        """Return whether this node may lack counts. Just after the start, wait to see."""
+    def wait_to_join(self) -> None:
+        """Hold a request that comes just after the start, since joining is usually quick."""
         if not self.peers.has_joined:
             self.progress.wait_until(lambda: self.peers.has_joined, HOLD_S - self.uptime_s)
+
+    def is_joining(self) -> bool:
+        """Return whether this node may lack counts, even after wait_to_join()."""
+        self.wait_to_join()
         return not self.peers.has_joined
 
     def require_joined(self) -> None:

@@ -54,8 +54,10 @@ class Reports(RuleBasedStateMachine):
 
     @rule(node=nodes, rows=st.lists(st.tuples(pages, dates, amounts), min_size=1), mode=modes)
     def write_rows(self, node, rows, mode):
-        body = [[f"{self.root}{page}@1d", str(day), amount] for page, day, amount in rows]
-        self.write(node, "POST", "/bulk", {"mode": mode}, json=body)
+        body = {}
+        for page, day, amount in rows:
+            body.setdefault(f"{self.root}{page}@1d", []).append([str(day), amount])
+        self.write(node, "POST", "/increments", {"mode": mode}, json=body)
         if mode == "set":
             for page, day, _ in rows:
                 self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))

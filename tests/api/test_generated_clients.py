@@ -15,8 +15,8 @@ PYTHON_PROGRAM = """
 import sys
 
 from generated import Client
-from generated.api.default import bulk, count, counts, increment, increment_many
-from generated.models import Amounts
+from generated.api.default import count, counts, increment, increment_many
+from generated.models import Amounts, IncrementManyPrefer
 
 with Client(sys.argv[1]) as client:
     first = increment.sync("pages/über uns", client=client)
@@ -28,8 +28,9 @@ with Client(sys.argv[1]) as client:
     print(count.sync("bytes@1mo", client=client, last=2).total)
     print(counts.sync(client=client, prefix="pages/").counts["pages/über uns"])
     print(increment.sync("pages/über uns", client=client, max_=3).status)
-    rows = [["old@1d", "1999-01-01", 1], ["new@1d", None, 2**40]]
-    print(bulk.sync(client=client, body=rows).rejected[0].row)
+    batch = Amounts.from_dict({"old@1d": [["1999-01-01", 1]], "new@1d": [[None, 2**40]]})
+    lenient = IncrementManyPrefer("handling=lenient")
+    print(increment_many.sync(client=client, body=batch, prefer=lenient).rejected[0].entry)
 """
 
 TYPESCRIPT_PROGRAM = """
@@ -58,8 +59,11 @@ const rejected = await client.POST("/increment/{name}", {
 if (typeof listing.data === "string") throw new Error("only format=csv returns a string");
 console.log(count.data?.count, series.data?.total);
 console.log(listing.data?.counts[page.name], rejected.error?.status);
-const rows = [["old@1d", "1999-01-01", 1], ["new@1d", null, 2 ** 40]];
-console.log((await client.POST("/bulk", { body: rows })).data?.rejected[0].row);
+const lenient = await client.POST("/increments", {
+  params: { header: { Prefer: "handling=lenient" } },
+  body: { "old@1d": [["1999-01-01", 1]], "new@1d": [[null, 2 ** 40]] },
+});
+console.log(lenient.data?.rejected?.[0].entry);
 """
 
 EXPECTED_OUTPUT = ["3", str(2**40), "3", "409", "0"]

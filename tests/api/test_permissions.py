@@ -27,7 +27,7 @@ COUNTS = {
     "usage/acme/api": 3,
     "usage/acme/disk": 2,
 }
-BODIES = {"/increments": {"billing": 1}, "/bulk": [["billing", None, 1]]}
+BODIES = {"/increments": {"billing": 1}}
 QUERIES = [
     "",
     "count=billing",
@@ -97,9 +97,8 @@ def test_token_that_may_read_nothing_gets_an_error_rather_than_an_empty_report(
 def test_anonymous_write_permission_includes_batches(start_with_tokens):
     node = start_with_tokens("write - public/")
     assert node.post("/increments", json={"public/a": 1}).ok
-    assert node.post("/bulk", json=[["public/a", None, 1]]).ok
     assert node.post("/increments", json={"private": 1}).status_code == 401
-    assert node.count("public/a") == 2
+    assert node.count("public/a") == 1
 
 
 def test_token_can_list_its_permissions(node):

@@ -57,7 +57,7 @@ def test_a_new_day_begins_at_local_midnight(clock, node):
 )
 def test_late_event_is_counted_and_exported_in_its_local_day(node, at, start):
     node.post(f"/increment/a@1d?at={at}")
-    node.post("/bulk", json=[["a@1d", at, 1]])
+    node.post("/increments", json={"a@1d": [[at, 1]]})
     assert node.get("/counts?format=csv").text == f"name,start,count\na@1d,{start},2\n"
     assert node.get(f"/count/a@1d?at={start[:10]}").json()["count"] == 2
 
@@ -68,9 +68,8 @@ def test_a_period_must_start_at_local_midnight(node):
 
 
 def test_an_export_from_another_zone_cannot_be_set(node):
-    rows = [["a@1d", "2026-12-24T00:00:00Z", 5], ["a@1d", "2026-12-24T00:00:00-08:00", 7]]
-    [rejected] = node.post("/bulk?mode=set", json=rows).json()["rejected"]
-    assert rejected["row"] == 0
+    for start, status in ("2026-12-24T00:00:00Z", 400), ("2026-12-24T00:00:00-08:00", 200):
+        assert node.post("/increments?mode=set", json={"a@1d": [[start, 7]]}).status_code == status
     assert node.get("/sum?last=all").json()["total"] == 7
 
 

@@ -237,7 +237,7 @@ class Schedule:
     # The checks
 
     def check(self, node):
-        listed = {each.counter for each in node.store.snapshots.take_page(("", "x/"), self.now)}
+        listed = {each.counter for each in node.store.snapshots.take_many(("", "x/"), self.now)}
         for counter in self.counters:
             snapshot = node.store.snapshots.take(counter, self.now)
             counts = sum_by_window([snapshot], snapshot.kept)
@@ -260,7 +260,7 @@ class Schedule:
         agreed = {}
         for node in self.nodes:
             self.check(node)
-            for snapshot in node.store.snapshots.take_page([""], self.now):
+            for snapshot in node.store.snapshots.take_many([""], self.now):
                 counts = sum_by_window([snapshot], snapshot.kept)
                 for window in snapshot.kept:
                     own = counts.get(window)

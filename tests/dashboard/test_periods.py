@@ -34,8 +34,8 @@ def one_a_day(last_day, days):
 
 def count_every(seconds, node, name, times):
     """Add 1 to a counter's current window, and to those before it."""
-    rows = [[name, int(time.time()) - seconds * n, 1] for n in range(times)]
-    assert node.post("/bulk", json=rows).json()["rejected"] == []
+    entries = [[int(time.time()) - seconds * n, 1] for n in range(times)]
+    assert node.post("/increments", json={name: entries}).ok
 
 
 # Changes.

@@ -61,7 +61,7 @@ def test_listing_stays_sorted_as_counters_come_and_go():
         reset(store, f"c{number}")
         del counts[f"c{number}"]
     assert list(list_counts(store)) == sorted(counts)
-    page = store.snapshots.take_page(["c"], NOW, start="c0999", limit=2)
+    page = store.snapshots.take_many(["c"], NOW, start="c0999", limit=2)
     assert [snapshot.counter for snapshot in page] == ["c0999", "c3000"]
 
 
@@ -86,7 +86,7 @@ def test_concurrent_writers_lose_nothing_and_batches_replicate_atomically():
 def test_a_snapshot_is_not_affected_by_later_writes():
     store = new_store()
     store.increment(new_write(store, {"a": 5, "a@1h": 5, "a@1d": 5}))
-    snapshots = store.snapshots.take_all([""], NOW)
+    snapshots = store.snapshots.take_many([""], NOW)
     store.increment(new_write(store, {"a": 1, "a@1h": 1, "ab": 1}))
     add(store, "a@1h", now=NOW + HOUR)
     delete(store, "a@1d")

@@ -65,6 +65,7 @@ class Request:
         query: Parameters whose value is None are left out.
         name: The counter whose node is tried first.
         is_report: It reads many counters, so an attempt may take longer than the usual timeout.
+        is_lenient: It is a batch, whose bad entries are to be skipped and listed.
     """
 
     method: str
@@ -74,6 +75,7 @@ class Request:
     body: bytes | None = None
     key: Key | None = None
     is_report: bool = False
+    is_lenient: bool = False
 
     @property
     def target(self) -> str:
@@ -146,13 +148,15 @@ class Node:
 
     def _exchange(self, request: Request, timeout: float, clock_offset: float) -> Response:
         is_stream = request.path.startswith("/watch/")  # its caller reads the body
-        key_headers = request.key.to_headers(clock_offset) if request.key else {}
+        headers = request.key.to_headers(clock_offset) if request.key else {}
+        if request.is_lenient:
+            headers["Prefer"] = "handling=lenient"
         try:
             http = self._pool.get().urlopen(
                 request.method,
                 urlsplit(self.url).path + request.target,
                 body=request.body,
-                headers=self._settings.headers | key_headers,
+                headers=self._settings.headers | headers,
                 timeout=urllib3.Timeout(total=STREAM_TIMEOUT_S if is_stream else timeout),
                 retries=False,
                 redirect=False,
@@ -185,7 +189,7 @@ def diagnose(request: Request, response: Response) -> CounterError | None:
     if status == 200 and is_from_node:
         return Unreachable("still joining the cluster") if fields.get("joining") else None
     if status == 202 and is_from_node:
-        if request.path == "/bulk":
+        if request.is_lenient:
             return None  # the caller needs the list of rejected rows either way
         confirmed = [f"{name}={fields[name]}" for name in ("acks", "durable") if name in fields]
         error = NotSafeYet(f"counted, but not yet safe: {' '.join(confirmed)}")

@@ -64,7 +64,7 @@ class Metrics:
             yield "data_ok", "1 if the latest save succeeded.", {"": int(file.error is None)}
             yield "data_lag_seconds", "Time since the file was up to date.", {"": file.lag_s}
         if not grant.is_anonymous:
-            page = self.store.snapshots.take_page(grant.read, self.clock.time(), limit=MAX_VALUES)
+            page = self.store.snapshots.take_many(grant.read, self.clock.time(), limit=MAX_VALUES)
             values: Samples = {_labels(name=each.counter): each.current_count for each in page}
             yield "value", f"The values of the first {MAX_VALUES} counters.", values
 

@@ -5,7 +5,6 @@ only 30 and has been deleted since. The sum of views/ over 90 days would then la
 has to be within the retention of every counter that matches, and of any that used to.
 """
 
-import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -47,7 +46,7 @@ def select(
     reader: Reader,
     request: Request,
     start: str = "",
-    limit: float = math.inf,
+    limit: int | None = None,
     needs_clock: bool = True,
 ) -> Selection:
     """Return the matches from the name `start` on, and at least `limit` if there are so many.
@@ -67,21 +66,20 @@ def select(
 
     if width or period:  # the counters outside the page matter too
         first_window = period.first_window if period else None
-        everything = snapshots.take_all(prefixes, now, first_window)
+        everything = snapshots.take_many(prefixes, now, first_window=first_window)
         matches = [snapshot for snapshot in everything if _has_width(snapshot, width)]
     else:
-        matches = snapshots.take_page(prefixes, now, start, limit)
+        matches = snapshots.take_many(prefixes, now, start, limit)
     if needs_clock and any(snapshot.width is not PLAIN for snapshot in matches):
         reader.lifecycle.require_clock()
-    live = [snapshot for snapshot in matches if not snapshot.has_expired]
 
     windows = None
-    if period and (live or width):
-        width = width or only_width(live)
+    if period and (matches or width):
+        width = width or only_width(matches)
         windows = period.windows(width, _kept_by_all(reader, prefixes, matches, width, now))
     elif period:
-        _require_nothing_lost(reader, prefixes, matches, period, now)
-    return Selection([s for s in live if s.counter >= start], windows, completeness)
+        _require_nothing_lost(reader, prefixes, period, now)
+    return Selection([each for each in matches if each.counter >= start], windows, completeness)
 
 
 def _kept_by_all(
@@ -99,14 +97,13 @@ def _kept_by_all(
 
 
 def _require_nothing_lost(
-    reader: Reader, prefixes: tuple[str, ...], expired: list[Snapshot], period: Period, now: float
+    reader: Reader, prefixes: tuple[str, ...], period: Period, now: float
 ) -> None:
     """With no counter left to tell the width, an empty answer must be true for every width."""
-    snapshots, widths = reader.store.snapshots, {snapshot.width for snapshot in expired}
-    for prefix in prefixes:
-        widths.update(snapshots.cutoffs_under(prefix))
+    snapshots = reader.store.snapshots
+    widths = {width for prefix in prefixes for width in snapshots.cutoffs_under(prefix)}
     for width in sorted(widths):
-        kept = _kept_by_all(reader, prefixes, expired, width, now)
+        kept = _kept_by_all(reader, prefixes, [], width, now)
         if period.first_window(width, kept) < kept.start:
             error = window_expired(reader.calendar, width, kept.start)
             detail = f"{error.detail}. For counters of another width, add window=WIDTH"

@@ -1,4 +1,4 @@
-"""POST /bulk: rows with their own times, of which the bad ones are skipped and listed."""
+"""POST /increments with a time for each entry, and with the bad entries skipped and listed."""
 
 import pytest
 
@@ -8,6 +8,15 @@ from tests.helpers import UNREACHABLE, get_problem
 pytestmark = pytest.mark.usefixtures("clock")  # 08:00 UTC on 2027-01-15
 
 KEY = {"Idempotency-Key": "flush-1"}
+LENIENT = {"Prefer": "handling=lenient"}
+
+
+def load(node, rows, query="", headers=None):
+    """Send rows of [name, time, amount] as a lenient batch."""
+    body = {}
+    for name, time, amount in rows:
+        body.setdefault(name, []).append([time, amount])
+    return node.post(f"/increments{query}", json=body, headers=LENIENT | (headers or {}))
 
 
 def export(node, **options):
@@ -19,7 +28,7 @@ def list_rejected(response):
     """Return the status and the problem type of each rejected row, by its number."""
     assert response.status_code == 200, response.text
     return {
-        problem["row"]: (problem["status"], problem["type"].removeprefix("/problems/"))
+        problem["entry"]: (problem["status"], problem["type"].removeprefix("/problems/"))
         for problem in response.json()["rejected"]
     }
 
@@ -35,7 +44,7 @@ def test_each_row_is_added_at_its_own_time(node):
         ["views@1d", 1798070400.5, 16],
         ["unused", None, 0],
     ]
-    assert list_rejected(node.post("/bulk", json=rows)) == {}
+    assert list_rejected(load(node, rows)) == {}
     assert export(node) == [
         "orders,,2",
         "views@1d,2026-12-24T00:00:00Z,30",
@@ -47,12 +56,7 @@ def test_each_row_is_added_at_its_own_time(node):
 @pytest.mark.parametrize(
     "row, problem_type, detail",
     [
-        (["a", 1], "about:blank", "a row must be [NAME, TIME, AMOUNT]"),
-        (["a", None, 1, 1], "about:blank", "a row must be"),
-        ("abc", "about:blank", "a row must be"),
-        ({"a": 1}, "about:blank", "a row must be"),
-        ([7, None, 1], "about:blank", "a row must be"),
-        (["a@1d", [], 1], "about:blank", "a row must be"),
+        (["a@1d", [], 1], "about:blank", "the time must be"),
         (["", None, 1], "about:blank", "a counter name must be"),
         (["\ud800", None, 1], "about:blank", "a counter name must be"),
         (["a@1d:400", None, 1], "about:blank", "--keep"),
@@ -69,35 +73,52 @@ def test_each_row_is_added_at_its_own_time(node):
     ],
 )
 def test_a_bad_row_is_skipped_and_explained(node, mode, row, problem_type, detail):
-    response = node.post(f"/bulk?mode={mode}", json=[["before", None, 1], row, ["next", None, 1]])
+    response = load(node, [["before", None, 1], row, ["next", None, 1]], f"?mode={mode}")
     assert list_rejected(response) == {1: (400, problem_type)}
     assert detail in response.json()["rejected"][0]["detail"]
     assert export(node) == ["before,,1", "next,,1"]
 
 
 def test_rejections_of_every_kind_keep_their_row_numbers(node):
-    rows = [["a@1d", "1999-01-01", 1], None, ["a", None, 1], ["", None, 1], ["a@1d", 0, 1]]
-    assert list(list_rejected(node.post("/bulk", json=rows))) == [0, 1, 3, 4]
+    rows = [["a@1d", "1999-01-01", 1], ["b", None, ""], ["c", None, 1], ["", 0, 1], ["d@1d", 0, 1]]
+    assert list(list_rejected(load(node, rows))) == [0, 1, 3, 4]
 
 
-@pytest.mark.parametrize("row", [None, ["a@1d", "1999-01-01", 1]])
+@pytest.mark.parametrize("row", [["", None, 1], ["a@1d", "1999-01-01", 1]])
 def test_a_request_succeeds_even_if_every_row_is_rejected(node, row):
-    assert list(list_rejected(node.post("/bulk", json=[row], headers=KEY))) == [0]
+    assert list(list_rejected(load(node, [row], headers=KEY))) == [0]
     assert export(node) == []
 
 
 @pytest.mark.parametrize("size, status", [(0, 400), (1000, 200), (1001, 400)])
 def test_a_request_has_1_to_1000_rows(node, size, status):
-    assert node.post("/bulk", json=[["a", None, 1]] * size).status_code == status
+    assert load(node, [["a", None, 1]] * size).status_code == status
 
 
-@pytest.mark.parametrize("body", ["", "[", "null", '{"a": 1}', "[" * 60_000], ids=len)
-def test_the_body_must_be_an_array(node, body):
-    assert node.post("/bulk", data=body).status_code == 400
+@pytest.mark.parametrize("value", [[], [1], ["ab"], [[1]], [[None, 1, 1]], [None, 1]], ids=str)
+def test_a_list_must_have_pairs(node, value):
+    response = node.post("/increments", json={"good": 1, "a": value}, headers=LENIENT)
+    assert "'a': expected an amount, or a list" in response.json()["detail"]
+    assert export(node) == []
+
+
+@pytest.mark.parametrize("time", ["yesterday", "1999-01-01", "2999-01-01"])
+@pytest.mark.parametrize("query", ["", "?mode=set", "?dry_run=true"])
+def test_by_default_one_bad_entry_fails_the_batch(node, query, time):
+    response = node.post(f"/increments{query}", json={"a@1d": [[None, 1], [time, 1]]})
+    assert response.status_code == 400
+    assert export(node) == []
+
+
+def test_at_is_for_the_entries_without_a_time(node):
+    body = {"a@1d": [[None, 1], ["2026-12-25", 2]], "b@1d": 4}
+    response = node.post("/increments?at=2026-12-24", json=body)
+    assert response.json()["counts"] == {"a@1d": 2, "b@1d": 4}
+    assert node.get("/sum?at=2026-12-24").json()["total"] == 5
 
 
 def test_rows_reach_the_other_nodes(cluster):
-    response = cluster[0].post("/bulk?acks=3", json=[["a", None, 1], ["b@1d", "2026-12-24", 2]])
+    response = load(cluster[0], [["a", None, 1], ["b@1d", "2026-12-24", 2]], "?acks=3")
     assert response.json()["acks"] == 3
     assert export(cluster[2]) == ["a,,1", "b@1d,2026-12-24T00:00:00Z,2"]
 
@@ -107,10 +128,10 @@ def test_rows_reach_the_other_nodes(cluster):
 
 def test_set_replaces_only_the_windows_that_it_names(node):
     days = [["a@1d", f"2026-12-{day}", 5] for day in (23, 24, 25)]
-    node.post("/bulk", json=[*days, ["plain", None, 5]])
+    load(node, [*days, ["plain", None, 5]])
     rows = [["a@1d", "2026-12-23", 0], ["a@1d", "2026-12-24", 7], ["plain", None, -1]]
     for _ in range(2):
-        assert list_rejected(node.post("/bulk?mode=set", json=rows)) == {}
+        assert list_rejected(load(node, rows, "?mode=set")) == {}
         assert export(node) == [
             "a@1d,2026-12-24T00:00:00Z,7",
             "a@1d,2026-12-25T00:00:00Z,5",
@@ -119,31 +140,31 @@ def test_set_replaces_only_the_windows_that_it_names(node):
 
 
 def test_several_rows_for_a_window_set_it_to_their_sum(node):
-    node.post("/bulk?mode=set", json=[["a@1d", None, 5], ["a@24h", "2027-01-15", 7]])
+    load(node, [["a@1d", None, 5], ["a@24h", "2027-01-15", 7]], "?mode=set")
     assert node.count("a@1d") == 12
 
 
 def test_set_rejects_a_time_within_a_window(node):
     """Otherwise, each hour of an hourly export would overwrite the whole day."""
-    response = node.post("/bulk?mode=set", json=[["a@1d", "2026-12-24T10:00:00Z", 5]])
+    response = load(node, [["a@1d", "2026-12-24T10:00:00Z", 5]], "?mode=set")
     assert "starts: 2026-12-24T00:00:00Z" in response.json()["rejected"][0]["detail"]
 
 
 def test_a_joining_node_adds_but_does_not_set(start_node):
     node = start_node(peers=(UNREACHABLE,))
-    assert get_problem(node.post("/bulk?mode=set", json=[["a", None, 1]])) == (503, "not-ready")
-    assert node.post("/bulk", json=[["a", None, 1]]).ok
+    assert get_problem(load(node, [["a", None, 1]], "?mode=set")) == (503, "not-ready")
+    assert load(node, [["a", None, 1]]).ok
 
 
 @pytest.mark.parametrize("mode", ["add", "set"])
 def test_a_dry_run_predicts_the_rejections_and_changes_nothing(start_node, mode):
     node = start_node(max_counters=1)
-    rows = [["a", None, 1], ["b", None, 1], ["a@1d", "1999-01-01", 1], None]
-    dry_run = node.post(f"/bulk?mode={mode}&dry_run=true", json=rows, headers=KEY)
-    assert dry_run.json().keys() == {"rejected"}
+    rows = [["a", None, 1], ["b", None, 1], ["a@1d", "1999-01-01", 1], ["", None, 1]]
+    dry_run = load(node, rows, f"?mode={mode}&dry_run=true", headers=KEY)
+    assert dry_run.json().keys() == {"counts", "rejected"}
     assert export(node) == []
     assert not any("rejecting" in text for text in node.get("/peers").json()["self"]["problems"])
-    real = node.post(f"/bulk?mode={mode}", json=rows, headers=KEY)
+    real = load(node, rows, f"?mode={mode}", headers=KEY)
     assert not is_replay(real)
     assert real.json()["rejected"] == dry_run.json()["rejected"]
 
@@ -152,9 +173,9 @@ def test_a_dry_run_predicts_the_rejections_and_changes_nothing(start_node, mode)
 
 
 def test_a_retry_at_another_node_counts_once_and_lists_the_same_rows(cluster):
-    rows = [["a", None, 1], None, ["b@1d", None, 2], ["b@1d", "1999-01-01", 2]]
-    first = cluster[0].post("/bulk?acks=3", json=rows, headers=KEY)
-    retry = cluster[1].post("/bulk?acks=3", json=rows, headers=KEY)
+    rows = [["a", None, 1], ["", None, 1], ["b@1d", None, 2], ["b@1d", "1999-01-01", 2]]
+    first = load(cluster[0], rows, "?acks=3", headers=KEY)
+    retry = load(cluster[1], rows, "?acks=3", headers=KEY)
     assert is_replay(retry)
     assert retry.json() == first.json()
     assert export(cluster[1]) == ["a,,1", "b@1d,2027-01-15T00:00:00Z,2"]
@@ -162,22 +183,22 @@ def test_a_retry_at_another_node_counts_once_and_lists_the_same_rows(cluster):
 
 def test_a_retry_in_the_next_window_counts_once(clock, node):
     for _ in range(2):
-        node.post("/bulk", json=[["a@1m", None, 1]], headers=KEY)
+        load(node, [["a@1m", None, 1]], headers=KEY)
         clock.now += 60
     assert node.get("/sum?last=5").json()["total"] == 1
 
 
 def test_a_retried_set_spares_later_increments(node):
-    node.post("/bulk?mode=set", json=[["a", None, 5]], headers=KEY)
+    load(node, [["a", None, 5]], "?mode=set", headers=KEY)
     node.post("/increment/a")
-    assert is_replay(node.post("/bulk?mode=set", json=[["a", None, 5]], headers=KEY))
+    assert is_replay(load(node, [["a", None, 5]], "?mode=set", headers=KEY))
     assert node.count("a") == 6
 
 
 def test_a_key_cannot_be_reused_for_other_rows_or_another_mode(node):
-    node.post("/bulk", json=[["a", None, 1]], headers=KEY)
-    for path, amount in (("/bulk", 2), ("/bulk?mode=set", 1)):
-        response = node.post(path, json=[["a", None, amount]], headers=KEY)
+    load(node, [["a", None, 1]], headers=KEY)
+    for query, amount in (("", 2), ("?mode=set", 1)):
+        response = load(node, [["a", None, amount]], query, headers=KEY)
         assert get_problem(response) == (422, "key-reused")
 
 
@@ -186,9 +207,9 @@ def test_a_retry_counts_once_although_its_first_row_has_become_valid(clock, star
     node = start_with_tokens("write admin")
     node.headers.update(bearer("admin") | KEY)
     rows = [["early/a@1m", clock.now + 90, 1], ["usage/b", None, 1]]
-    assert list_rejected(node.post("/bulk", json=rows)) == {0: (400, "time-in-future")}
+    assert list_rejected(load(node, rows)) == {0: (400, "time-in-future")}
     clock.now += 60
-    assert is_replay(node.post("/bulk", json=rows))
+    assert is_replay(load(node, rows))
     assert node.count("usage/b") == 1
 
 
@@ -200,7 +221,7 @@ TOKENS = "write admin\nwrite shop shop/\nread reader\ncount page shop/\n"
 def test_rows_outside_the_tokens_prefix_are_rejected(start_with_tokens):
     node = start_with_tokens(TOKENS)
     rows = [["billing", None, 1], ["shop/orders", None, 1]]
-    response = node.post("/bulk", json=rows, headers=bearer("shop") | KEY)
+    response = load(node, rows, headers=bearer("shop") | KEY)
     assert list_rejected(response) == {0: (403, "not-allowed")}
     assert export(node, headers=bearer("admin")) == ["shop/orders,,1"]
 
@@ -208,7 +229,7 @@ def test_rows_outside_the_tokens_prefix_are_rejected(start_with_tokens):
 def test_a_caller_that_may_write_nothing_is_rejected_as_a_whole(start_with_tokens):
     node = start_with_tokens(TOKENS)
     for headers, status in (({}, 401), (bearer("reader"), 403), (bearer("page"), 403)):
-        response = node.post("/bulk", json=[["shop/orders", None, 1]], headers=headers)
+        response = load(node, [["shop/orders", None, 1]], headers=headers)
         assert response.status_code == status
 
 
@@ -218,7 +239,7 @@ def test_a_full_node_takes_the_rows_that_need_no_room(start_node, limit):
     node.post("/increment/old@1d")
     rows = [[f"{name}@1d", None, 1] for name in ("new", "too-many", "old")]
     full = 507, f"{limit}-full"
-    assert list_rejected(node.post("/bulk", json=rows)) == dict.fromkeys([0, 1], full)
+    assert list_rejected(load(node, rows)) == dict.fromkeys([0, 1], full)
     assert node.get("/counts").json()["counts"] == {"old@1d": 2}
     assert any(f"--max-{limit}" in text for text in node.get("/peers").json()["self"]["problems"])
 
@@ -226,6 +247,6 @@ def test_a_full_node_takes_the_rows_that_need_no_room(start_node, limit):
 def test_no_row_counts_if_there_is_no_room_for_the_key(start_node):
     node = start_node(max_idempotency_keys=1)
     node.post("/increment/a", headers={"Idempotency-Key": "other"})
-    response = node.post("/bulk", json=[["a", None, 1]], headers=KEY)
+    response = load(node, [["a", None, 1]], headers=KEY)
     assert get_problem(response) == (503, "keys-full")
     assert node.count("a") == 1

@@ -1,0 +1,114 @@
+"""POST /increments: a batch of changes, which is applied atomically.
+
+    {"orders": 3, "views@1d": [["2026-12-24", 2], ["1999-01-01", 5]]}
+
+Each name has an amount, or a list of times and amounts, so this batch has three entries. The last
+one is too old, and fails the request. With `Prefer: handling=lenient` (RFC 7240), the others count:
+
+    {"id": "...", "counts": {...}, "rejected": [{"entry": 2, "type": "/problems/window-expired"}]}
+
+`mode=set` replaces counts instead of adding to them, and `dry_run=true` changes nothing.
+"""
+
+from counter.api.concerns import CONFIRMATION
+from counter.api.monitor import Monitor
+from counter.api.params import MAX_BATCH, check_integer, parse_json, parse_time
+from counter.api.router import Request
+from counter.api.writes import Action, Writer, render_result
+from counter.errors import Invalid, Rejected
+from counter.http.exchange import Response, describe_problem, encode_json, json_response
+from counter.model.calendars import Calendar, Span
+from counter.model.names import PLAIN, parse_name
+from counter.store.operations import Entry
+
+BATCH = ("at", "mode", "dry_run", *CONFIRMATION)  # its query parameters
+
+Item = tuple[str, object, object]  # the name, time and amount of an entry, before they are checked
+
+
+def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
+    """POST /increments: add to several counters, or set them."""
+    is_reset = request.query.choice("mode", "add", "set") == "set"
+    is_dry_run = request.query.flag("dry_run")
+    is_lenient = "handling=lenient" in request.http.headers.get("prefer", "")
+
+    now = writer.begin()
+    entries, rejections = _parse_entries(writer, request, now, is_reset=is_reset)
+    if not is_lenient:
+        for rejection in rejections.values():
+            raise rejection
+    action = Action.RESET if is_reset else Action.INCREMENT
+    write = writer.new_write(request, action, list(entries.values()), now)
+
+    fields: dict[str, object] = {"counts": {}}
+    if is_lenient:
+        numbers = list(entries)
+        for position, rejection in writer.store.find_rejections(write).items():
+            rejections[numbers[position]] = rejection
+            if not is_dry_run:
+                monitor.record_rejection(rejection)
+        write.entries = [entry for number, entry in entries.items() if number not in rejections]
+        fields["rejected"] = _describe(rejections)
+    if is_dry_run:
+        writer.store.check(write)
+        return json_response(fields)
+
+    change = writer.store.reset if is_reset else writer.store.increment
+    result, confirmation = writer.apply(change, write, request.query)
+    names = [entry.name.text for entry in write.entries]
+    fields["counts"] = dict(zip(names, result.counts, strict=True))
+    return render_result(encode_json(fields)[1:-1], result, confirmation)
+
+
+def _parse_entries(
+    writer: Writer, request: Request, now: float, *, is_reset: bool
+) -> tuple[dict[int, Entry], dict[int, Rejected]]:
+    """Return the valid entries and the rejected ones, each by their number in the body."""
+    grant, zone = request.grant, writer.calendar.zone
+    default_at = request.query.time("at", zone)
+    entries: dict[int, Entry] = {}
+    rejections: dict[int, Rejected] = {}
+    for number, (text, time, amount) in enumerate(_list_items(request.http.body)):
+        try:
+            name = parse_name(text)
+            if not grant.may_write(name):
+                raise grant.refusal(f"change {text}")
+            at = default_at if time is None else parse_time("the time", str(time), zone)
+            entry = writer.new_entry(name, check_integer("the amount", amount), at, now)
+            if is_reset and at:
+                _require_whole_window(entry, at, writer.calendar)
+            entries[number] = entry
+        except Invalid as error:
+            rejections[number] = Invalid(f"{text!r}: {error.detail}")
+        except Rejected as rejection:
+            rejections[number] = rejection
+    return entries, rejections
+
+
+def _list_items(body: bytes) -> list[Item]:
+    """Return a body's entries in order, or raise Invalid if it does not have the right shape."""
+    document = parse_json(body)
+    items: list[Item] = []
+    for text, value in document.items() if isinstance(document, dict) else ():
+        if not isinstance(value, list):
+            items.append((text, None, value))
+        elif value and all(isinstance(pair, list) and len(pair) == 2 for pair in value):
+            items += [(text, time, amount) for time, amount in value]
+        else:
+            raise Invalid(f"{text!r}: expected an amount, or a list of [TIME, AMOUNT]")
+    if not 0 < len(items) <= MAX_BATCH:
+        raise Invalid(f"the body must be a JSON object of names with 1 to {MAX_BATCH} amounts")
+    return items
+
+
+def _require_whole_window(entry: Entry, at: Span, calendar: Calendar) -> None:
+    """Reject an entry that is only a part of its window, such as a day of another time zone."""
+    width = entry.name.width
+    if width is not PLAIN and calendar.start_of(width, entry.window) != at.first:
+        start = calendar.label(width, entry.window)
+        raise Invalid(f"to set a window, give the time at which it starts: {start}")
+
+
+def _describe(rejections: dict[int, Rejected]) -> list[dict[str, object]]:
+    numbers = sorted(rejections)
+    return [{"entry": number, **describe_problem(rejections[number])} for number in numbers]
