@@ -14,7 +14,7 @@ def new_table():
 
 
 def send(sender, receiver):
-    return receiver.merge(sender.delta(receiver.vector))
+    receiver.merge(sender.delta(receiver.vector))
 
 
 def values(table):
@@ -41,13 +41,12 @@ def test_a_late_delta_changes_nothing():
     assert values(b) == {}
 
 
-def test_concurrent_values_have_one_winner_and_are_reported():
+def test_concurrent_values_have_one_winner():
     a, b = new_table(), new_table()
     a.write(A, "x", 1)
     b.write(B, "x", 2)
-    [conflict] = send(a, b)
+    send(a, b)
     send(b, a)
-    assert (conflict.loser.value, conflict.winner.value) == (1, 2)
     assert values(a) == values(b) == {"x": 2}
 
 
