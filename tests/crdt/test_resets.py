@@ -3,6 +3,7 @@
 import pytest
 
 from counter.crdt.idempotency import Key
+from counter.model.names import DAY_S
 from tests.helpers import (
     HOUR,
     NOW,
@@ -129,3 +130,12 @@ def test_a_shard_that_grew_behind_garbage_collection_converges():
     assert count(uncollected, "a") == 5
     sync(collected, uncollected)
     assert count(collected, "a") == count(uncollected, "a") == 15
+
+
+def test_a_deletion_takes_one_row_for_each_block_however_many_windows_it_has():
+    store = new_store()
+    for age in range(400):
+        add(store, "views@1d", now=NOW - age * DAY_S)
+    rows = len(store.delta({}).rows)
+    delete(store, "views@1d")
+    assert len(store.delta({}).rows) == 2 * rows
