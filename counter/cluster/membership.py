@@ -12,6 +12,7 @@ from counter.errors import PeerError
 from counter.process.system import Clock
 
 MAX_SKEW_S = 30.0  # clocks that differ by less than this agree
+RESTART_S = 3600.0  # a member that has left less long ago may only be restarting
 NO_RESPONSE = PeerError("no response")
 
 Outcomes = dict[str, Exception | None]  # by address: the latest error, or None after a response
@@ -37,6 +38,7 @@ class Peer:
         has_joined: Whether it has caught up since it started.
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
+        clock_origin: Its Unix time when our monotonic clock was 0; None until it has told us.
         synced_until: We have everything that it had at this time on its clock; None if never.
         pulled_at: When our last successful sync with it began, on our monotonic clock.
     """
@@ -48,6 +50,7 @@ class Peer:
     has_joined: bool = False
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
+    clock_origin: float | None = None
     synced_until: float | None = None
     pulled_at: float = -math.inf
 
@@ -118,6 +121,17 @@ class PeerView:
     def reachable(self) -> list[Peer]:
         """Return the active peers that this node can connect to."""
         return [peer for peer in self._peers.values() if peer.is_reachable]
+
+    def restarting(self) -> list[Peer]:
+        """Return the peers that have left within the hour, unless another has their address."""
+        taken = {self.own.address, *(peer.address for peer in self.known())}
+        absent = [peer for peer in self._peers.values() if peer.address not in taken]
+        return [peer for peer in absent if self.silent_s(peer) < RESTART_S]
+
+    def read_clocks(self, peers: list[Peer]) -> list[float]:
+        """Return what some peers' clocks must show by now, for those that have ever told us."""
+        now = self._clock.monotonic()
+        return [peer.clock_origin + now for peer in peers if peer.clock_origin is not None]
 
     def silent_s(self, peer: Peer) -> float:
         """Return the time since a peer's last sign of life, which may have come through others."""

@@ -25,7 +25,7 @@ import urllib3
 from requests.adapters import HTTPAdapter
 
 from counter.cluster import schema
-from counter.cluster.signing import MAX_LINE_BYTES, PROTOCOL, REQUEST, RESPONSE, ExchangeKey, Signer
+from counter.cluster.signing import PROTOCOL, REQUEST, RESPONSE, ExchangeKey, Signer
 from counter.config import Config, keep_rule
 from counter.crdt import decoding
 from counter.crdt.table import Row, Vector, covers
@@ -39,7 +39,6 @@ SYNC = "/internal/sync"
 MAX_PEERS = 250  # including those that are dead or have left; every heartbeat lists them all
 MAX_TEXT = 300  # characters in an address or a version
 ROWS_PER_PAGE = 200  # larger pages leave more memory behind in the threads that handle them
-MAX_PAGE_BYTES = MAX_LINE_BYTES // 2
 MAX_PROBLEM_BYTES = 1024
 PROBLEM_DETAIL = re.compile(r'"detail": ?"([^"]*)"')
 BLOCK_BYTES = 64 * 1024
@@ -99,7 +98,7 @@ class Message(NamedTuple):
         without_rows = self._replace(rows=[]) if rows else self
         yield _to_json([without_rows, len(rows)]).encode()
         for start in range(0, len(rows), ROWS_PER_PAGE):
-            yield from _encode_page(rows[start : start + ROWS_PER_PAGE])
+            yield _to_json(rows[start : start + ROWS_PER_PAGE]).encode()
 
     @staticmethod
     def decode(lines: Iterable[bytes]) -> "Message":
@@ -119,21 +118,8 @@ class Message(NamedTuple):
 
 
 def max_plausible_seq(now: float) -> float:
-    """Return a sequence number that no cluster has reached, even at a million writes a second.
-
-    Unlike a fixed limit, this one leaves room for the writes that follow a number just below it.
-    """
+    """Return a sequence number that no cluster has reached. It rises, to leave room for writes."""
     return 2**50 + now * 1e6
-
-
-def _encode_page(rows: list[Row]) -> Iterator[bytes]:
-    line = _to_json(rows).encode()
-    if len(line) <= MAX_PAGE_BYTES or len(rows) == 1:
-        yield line
-    else:  # the idempotency records of batches are large
-        half = len(rows) // 2
-        yield from _encode_page(rows[:half])
-        yield from _encode_page(rows[half:])
 
 
 def _parse_rows(encoded_rows: Iterable[object], vector: Vector) -> Iterator[Row]:

@@ -30,7 +30,7 @@ from counter.errors import ConfigError, Invalid, Reason, Rejected
 PROTOCOL = "4"
 SETTINGS, SIGNATURE = "counter-settings", "counter-signature"
 MIN_SECRET_BYTES = 16
-MAX_LINE_BYTES = 4 * 1024 * 1024
+MAX_LINE_BYTES = 16 * 1024 * 1024  # enough for a page of the idempotency records of full batches
 SIGNED_LINE = re.compile(rb'\["([0-9a-f]{64})",(.*)\]')
 REQUEST, RESPONSE = b"request", b"response"  # the two directions of an exchange
 

@@ -2,23 +2,25 @@
 
     A node frees something only when the other members can no longer need it.
 
-A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. The
-exception is a node that would fill up by waiting. It logs a warning and goes on without the members
-that are out of reach, and so may count their retries twice, or see deleted amounts come back.
+    Windows            when they are too old by the clock and the --keep of every member
+    Records            when they have expired, and every member has synced since
+    Deleted counters   when every member has the deletion, and has synced since
 
-The decisions come first, as pure functions of a snapshot of the peers. Upkeep carries them out.
+A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. The
+exception is a node that is full of records. It drops the expired ones without waiting, and so a
+retry that was also counted by a member that is out of reach may count twice.
 """
 
 import logging
+import math
 import statistics
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
-from counter.crdt.table import Vector, covers
+from counter.crdt.table import covers
 from counter.model.retention import Policy
-from counter.process.logs import Throttle
 from counter.process.system import Clock
 from counter.store.store import Store
 
@@ -29,42 +31,16 @@ EXPIRY_GRACE_S = 60.0  # covers the skew, and requests that are under way
 JUMP_GUARD_S = 3600.0
 PULL_TIMEOUT_S = 5.0
 
-# How much of its limits a node fills while it waits for members that are out of reach.
-WINDOWS_PRESSURE = 0.25
-KEYS_PRESSURE = 0.5
-GARBAGE_PRESSURE = 0.1
-NOT_WAITING = "memory is filling up: freeing %s without waiting for absent peers"
 
-
-def expiry_time(clocks: list[float], awaited: list[Peer]) -> float | None:
-    """Return a time that has passed for every member, or None if nothing may expire yet.
+def key_expiry_time(clocks: list[float], members: list[Peer]) -> float:
+    """Return the time before which expired records can go, given the members' clocks.
 
     A peer's time stops where we last had all of its rows. If it is 12:00 here, B's clock says
-    11:58, and C has been dead since we synced with it at 11:30, then the result is 11:29, or
-    11:57 without waiting for C. So a clock that runs ahead destroys nothing, and two nodes that
-    counted the same request keep their idempotency records until they have met.
+    11:58, and C has been dead since we synced with it at 11:30, then the result is 11:29. So two
+    nodes that have counted the same request keep their records until they have met.
     """
-    times = list(clocks)
-    for peer in awaited:
-        if peer.synced_until is None:
-            return None
-        times.append(peer.synced_until)
-    return min(times) - EXPIRY_GRACE_S
-
-
-def retention_policies(config: Config, peers: list[Peer]) -> frozenset[Policy]:
-    """Return the --keep rules of every member. A dead one's stand until it is forgotten."""
-    peer_policies = [Policy.parse(peer.member.keep) for peer in peers]
-    return frozenset([Policy.parse(config.keep), *peer_policies])
-
-
-def is_stable(vector: Vector, before: list[Peer], after: list[Peer]) -> bool:
-    """Return whether every member has a vector, given the peers before and after a pull.
-
-    If a member came or went during the pull, rows may have moved without our seeing them.
-    """
-    is_same_membership = {peer.id for peer in before} == {peer.id for peer in after}
-    return is_same_membership and all(covers(peer.vector, vector) for peer in after)
+    synced_until = [peer.synced_until or -math.inf for peer in members]
+    return min(clocks + synced_until) - EXPIRY_GRACE_S
 
 
 class GuardedClock:
@@ -114,7 +90,6 @@ class Upkeep:
     peers: PeerView
     pull_from: Callable[[list[Peer], float], list[Peer]]  # returns those that were late
     clock: GuardedClock
-    warnings: Throttle
 
     def run(self) -> None:
         """Free what can be freed. Runs every few seconds."""
@@ -125,42 +100,31 @@ class Upkeep:
 
     def expire(self) -> None:
         """Free the windows and the idempotency records that have expired for every member."""
-        config, usage, peers = self.config, self.store.usage(), self.peers.known()
-        reachable = [peer for peer in peers if peer.is_reachable]
-        now = self.clock.read(peer.synced_until for peer in reachable if peer.synced_until)
-        clocks = [now, *(now + peer.skew_s for peer in peers if peer.is_active)]
+        members, restarting = self.peers.known(), self.peers.restarting()
+        peer_clocks = self.peers.read_clocks(members)
+        clocks = [self.clock.read(peer_clocks), *peer_clocks]
 
-        def find_awaited(what: str, is_under_pressure: bool) -> list[Peer]:
-            if is_under_pressure and reachable != peers:
-                self.warnings.warn(NOT_WAITING, what)
-            return reachable if is_under_pressure else peers
+        is_full = self.store.usage().idempotency_keys >= self.config.max_idempotency_keys
+        before = statistics.median_low(clocks) if is_full else key_expiry_time(clocks, members)
+        self.store.collector.expire_keys(before)
 
-        fullness = max(usage.counters / config.max_counters, usage.windows / config.max_windows)
-        earliest = expiry_time(clocks, find_awaited("old windows", fullness >= WINDOWS_PRESSURE))
-        if earliest is not None:
-            policies = retention_policies(config, peers)
-            self.store.collector.expire_windows(policies, earliest=earliest, latest=max(clocks))
-
-        fullness = usage.idempotency_keys / config.max_idempotency_keys
-        before = expiry_time(clocks, find_awaited("idempotency keys", fullness >= KEYS_PRESSURE))
-        if fullness >= 1:  # our peers' keys must not pile up here, even if one clock is slow
-            before = statistics.median_low(clocks)
-        if before is not None:
-            self.store.collector.expire_keys(before)
+        # A dead member may never tell us its time. But among a majority, one clock is right.
+        if len(clocks) > (1 + len(members)) / 2:
+            earliest = min(clocks + self.peers.read_clocks(restarting)) - EXPIRY_GRACE_S
+            rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
+            policies = frozenset(map(Policy.parse, rules))
+            self.store.collector.expire_windows(policies, earliest, statistics.median_high(clocks))
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""
-        garbage_rows = self.store.usage().garbage_rows
-        is_under_pressure = garbage_rows > GARBAGE_PRESSURE * self.config.max_windows
         vector, members = self.store.vector(), self.peers.known()
         # A peer that is still joining is sent no rows.
-        present = [peer for peer in members if peer.is_reachable and peer.has_joined]
-        if garbage_rows == 0 or (present != members and not is_under_pressure):
+        are_all_present = all(peer.is_reachable and peer.has_joined for peer in members)
+        if self.store.usage().garbage_rows == 0 or not are_all_present:
             return
         # After this, they have our resets, and we have all that they counted before those.
-        late = self.pull_from(present, PULL_TIMEOUT_S)
-        is_safe = not late and is_stable(vector, before=present, after=self.peers.known())
-        if is_under_pressure and not is_safe:
-            self.warnings.warn(NOT_WAITING, "deleted counters")
-        if is_safe or is_under_pressure:
+        late = self.pull_from(members, PULL_TIMEOUT_S)
+        after = self.peers.known()  # if one came or went, rows may have moved without our seeing
+        is_same_membership = {peer.id for peer in after} == {peer.id for peer in members}
+        if not late and is_same_membership and all(covers(peer.vector, vector) for peer in after):
             self.store.collector.collect(stable=vector)

@@ -5,6 +5,9 @@ The retention may be raised after windows have been deleted, and these must not 
     1. With @1d=30, a node deletes day 69 on day 100. It first writes the *cutoff* 70.
     2. The cutoff reaches the peers and the data file no later than the gap does.
     3. The nodes restart with @1d=400. Day 70 is kept from now on, and reading day 69 is an error.
+
+A cutoff applies on every node, so it needs the consent of all members; see cluster/upkeep.py. One
+that was written outside the cluster has not had that, and may keep its node from joining.
 """
 
 from counter.crdt.slots import Cutoff
@@ -29,12 +32,17 @@ class Cutoffs:
         if width is PLAIN:
             return range(1)
         current = self._calendar.window_at(width, now)
-        first = max(0, current - self._policy.keep(counter, width))
+        first = max(0, current - self._policy.keep(counter, width), self.of(counter, width))
+        return range(min(first, current), current + 1)  # a wrong clock must not block all writes
+
+    def of(self, counter: str, width: Width) -> int:
+        """Return the window before which a counter may have lost some. It is 0 if it has not."""
+        first = 0
         for cutoff, window in self._first_windows.items():
-            if window > first and cutoff.scope.width == width.text:
-                if cutoff.scope.includes(counter):
-                    first = min(window, current)  # a wrong clock must not block all writes
-        return range(first, current + 1)
+            scope = cutoff.scope
+            if window > first and scope.width == width.text and scope.includes(counter):
+                first = window
+        return first
 
     def under(self, prefix: str) -> dict[Width, int]:
         """Return, by width, the first window that no counter with this prefix can have lost."""

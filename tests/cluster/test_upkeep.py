@@ -1,15 +1,14 @@
 """A node frees something only when the other members can no longer need it."""
 
-import logging
 import threading
 
 import pytest
 
+from counter.cluster.membership import RESTART_S
 from counter.cluster.upkeep import JUMP_GUARD_S, GuardedClock, Upkeep
 from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import new_id
-from counter.process.logs import Throttle
 from counter.store.store import Store
 from peers import PeerTable
 from tests.cluster.fakes import ManualClock, new_member, new_message
@@ -25,15 +24,14 @@ class Scene:
         config, clock = Config(**options), ManualClock()
         self.store = Store(config, new_id())
         self.peers = PeerTable(new_member("h1:1"), config.peer_timeout, clock)
-        guarded, log = GuardedClock(clock), Throttle(logging.getLogger(), clock)
-        self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, guarded, log)
-        self.pulled = []
+        self.clock = clock
+        self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, GuardedClock(clock))
 
-    def add_peer(self, *, is_reachable=True, has_joined=True, skew_s=0, synced_at=NOW, keep=()):
+    def add_peer(self, *, is_reachable=True, has_joined=True, synced_at=NOW, keep=()):
         member = new_member(f"{new_id()}:1", keep=keep)
         self.peers.merge([member])
         if is_reachable:
-            self.peers.record_response(member.address, new_message(member, time=NOW + skew_s), 0)
+            self.peers.record_response(member.address, new_message(member), 0)
         if synced_at:
             self.peers.record_status(new_message(member, time=synced_at, has_joined=has_joined), {})
         return member
@@ -41,7 +39,6 @@ class Scene:
     def pull_from(self, peers, _timeout_s):
         vector = self.store.vector()
         for peer in peers:
-            self.pulled.append(peer.member)
             self.peers.record_status(new_message(peer.member, vector=vector), vector)
         return []
 
@@ -90,13 +87,11 @@ def test_garbage_collection_waits_if_the_sync_goes_wrong(trouble):
     assert not scene.is_deleted_counter_freed()
 
 
-def test_a_node_full_of_garbage_goes_on_without_the_absent_but_syncs_with_the_rest(caplog):
-    scene = Scene(max_windows=5)
+def test_garbage_collection_waits_even_on_a_node_that_is_full():
+    """Or else a deleted counter that the absent member has incremented gets its amounts back."""
+    scene = Scene(max_windows=1)
     scene.add_peer(is_reachable=False)
-    present = scene.add_peer()
-    assert scene.is_deleted_counter_freed()
-    assert scene.pulled == [present, present]
-    assert caplog.text.count("memory is filling up") == 1
+    assert not scene.is_deleted_counter_freed()
 
 
 def test_a_deleted_name_leaves_every_node_while_all_of_them_keep_counting(monkeypatch, request):
@@ -138,28 +133,43 @@ def test_an_old_window_is_freed_once_it_is_old_for_every_member():
     assert scene.is_old_window_freed()
 
 
-@pytest.mark.parametrize(
-    "peer",
-    [
-        {"skew_s": -90},
-        {"keep": ["@1s=500"]},
-        {"synced_at": None},
-        {"is_reachable": False, "synced_at": NOW - 90},
-    ],
-    ids=["slow clock", "long policy", "never synced", "absent"],
-)
-def test_expiry_waits_for_every_member(peer):
-    scene = Scene()
-    scene.add_peer(**peer)
+@pytest.mark.parametrize("has_left", [False, True])
+@pytest.mark.parametrize("peer", [{"synced_at": NOW - 90}, {"keep": ["@1s=500"]}], ids=str)
+def test_expiry_waits_for_the_slowest_clock_and_the_longest_policy(peer, has_left):
+    scene = Scene(max_windows=1)
+    scene.add_peer()
+    member = scene.add_peer(**peer)
+    scene.peers.merge([member._replace(has_left=has_left)])
     assert not scene.is_old_window_freed()
 
 
-def test_a_node_full_of_windows_goes_on_without_the_absent(caplog):
-    scene = Scene(max_windows=2)
-    scene.add_peer(is_reachable=False, synced_at=NOW - 90)
+def test_the_policy_of_a_member_that_has_left_lapses_after_an_hour():
+    scene = Scene()
+    scene.peers.merge([new_member(keep=["@1s=4000"], has_left=True, silent_s=RESTART_S)])
     assert scene.is_old_window_freed()
-    scene.upkeep.expire()
-    assert caplog.text.count("memory is filling up") == 1
+
+
+def test_the_policy_of_a_member_that_has_left_lapses_when_another_has_its_address():
+    scene = Scene()
+    successor = scene.add_peer()
+    scene.peers.merge([new_member(successor.address, keep=["@1s=4000"], has_left=True)])
+    assert scene.is_old_window_freed()
+
+
+def test_the_clock_of_a_dead_member_is_taken_to_run_on():
+    scene = Scene()
+    scene.add_peer(is_reachable=False, synced_at=NOW - 90)
+    scene.clock.now += 90
+    assert scene.is_old_window_freed()
+
+
+@pytest.mark.parametrize("heard, is_freed", [(0, False), (1, True)])
+def test_expiry_needs_the_clocks_of_a_majority(heard, is_freed):
+    scene = Scene()
+    scene.add_peer(is_reachable=False, synced_at=None)
+    for _ in range(heard):
+        scene.add_peer()
+    assert scene.is_old_window_freed() == is_freed
 
 
 @pytest.mark.parametrize("limit, remaining", [(1, 0), (100, 1)], ids=["full", "not full"])

@@ -3,9 +3,11 @@
 import contextlib
 import resource
 
+from counter.cluster.upkeep import GuardedClock
 from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.disk.datafile import DataFile
+from counter.process.system import Clock
 from tests.helpers import HOUR, NOW, add, delete, new_store, new_write, reset, sync
 
 
@@ -16,7 +18,9 @@ def new_key(text):
 def open_file(path, members=(), **options):
     """Return a store that is loaded from a file, and its DataFile."""
     store = new_store(data=str(path), **options)
-    return store, DataFile(str(path), Config(**options), store, lambda: list(members))
+    return store, DataFile(
+        str(path), Config(**options), store, lambda: list(members), GuardedClock(Clock())
+    )
 
 
 def load(path):

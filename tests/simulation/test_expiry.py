@@ -106,3 +106,60 @@ def test_an_old_data_file_does_not_bring_back_a_deleted_counter(network, disks, 
     network.start("h1:1", ["h2:1"], file=old_file)
     network.wait_until(network.is_healthy)
     assert [node.count() for node in network.alive()] == [0, 0, 0]
+
+
+# A node with the wrong --keep
+
+
+LONG_KEEP = ["@1m=60"]
+
+
+def read_first_minute(node):
+    return node.request(f"GET /count/visits@1m?at={EPOCH_S:.0f}").body.get("count")
+
+
+@pytest.mark.parametrize("is_a_copy", [False, True])
+def test_a_stray_node_cannot_make_the_others_hide_or_delete_windows(
+    network, disks, is_a_copy, caplog
+):
+    nodes = [network.start(address, ["h1:1"], keep=LONG_KEEP) for address in ("h1:1", "h2:1")]
+    nodes[0].increment("visits@1m", 7)
+    network.run(3)
+    stray = network.start("h3:1", file=nodes[0].back_up() if is_a_copy else None)
+    stray.increment_many({"visits@1m": 1, "test": 1})
+    stray.request("DELETE /count/test")  # so that it has purged a tombstone, and sends all rows
+    network.run(2 * 60 + FREED_WITHIN_S)
+    assert stray.count("visits@1m", EPOCH_S) == 0
+    network.shut_down("h3:1")
+    network.start("h3:1", ["h1:1"], file=stray.release_file())
+    network.run(FREED_WITHIN_S)
+    assert [read_first_minute(node) for node in nodes] == [7, 7]
+    assert "one node has deleted windows of visits@1m that the other keeps" in caplog.text
+
+
+def test_a_node_that_has_expired_windows_on_its_own_joins_nodes_with_the_same_keep(network, disks):
+    for address in "h1:1", "h2:1":
+        network.start(address).increment_many({"visits@1m": 1, "a": 1})
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.start("h3:1", ["h1:1", "h2:1"])
+    network.wait_until(network.is_healthy)
+    assert [node.count() for node in network.alive()] == [2, 2, 2]
+
+
+def test_a_short_keep_deletes_nothing_while_the_other_node_restarts(network, disks):
+    long = network.start("h1:1", keep=LONG_KEEP)
+    network.start("h2:1", ["h1:1"])
+    long.increment("visits@1m", 7)
+    network.run(3)
+    network.shut_down("h1:1")
+    network.run(10 * 60)
+    restarted = network.start("h1:1", ["h2:1"], keep=LONG_KEEP)
+    network.wait_until(network.is_healthy)
+    assert read_first_minute(restarted) == 7
+
+
+def test_windows_expire_while_a_member_is_dead(network, trio):
+    trio[0].increment("visits@1m")
+    network.kill("h3:1")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    assert trio[0].count("visits@1m", EPOCH_S) == 0

@@ -130,3 +130,15 @@ def test_a_key_that_was_used_again_outlives_its_first_record():
     assert store.usage().idempotency_keys == 1
     store.collector.expire_keys(before=NOW + 160)
     assert store.usage().idempotency_keys == 0
+
+
+def test_a_node_with_a_longer_retention_drops_what_a_peer_has_cut_off():
+    """Or else the name would outlive a deletion at that peer."""
+    short, long = new_store(keep=["@1d=2"]), new_store()
+    add(short, "customer@1d", now=NOW - 5 * DAY_S)
+    sync(short, long)
+    expire(long, NOW)
+    expire(short, NOW, ["@1d=2"])
+    sync(short, long)
+    expire(long, NOW)
+    assert "customer" not in find_text(long)

@@ -8,12 +8,14 @@ from tests.helpers import (
     HOUR,
     NOW,
     add,
+    collect_alone,
     count,
     delete,
     list_counts,
     new_store,
     new_write,
     rejected,
+    reset,
     send,
 )
 
@@ -105,8 +107,34 @@ def test_each_tenant_leaves_half_of_the_free_room_to_the_others():
     assert fill_with_keys(store) == 4
 
 
-def test_a_tenant_at_its_quota_does_not_evict_other_records():
-    store = new_store(max_idempotency_keys=5)
-    add(store, "a", now=NOW - 2 * HOUR, key=new_key())
-    assert fill_with_keys(store, "tenant") == 2
-    assert store.usage().idempotency_keys == 3
+def test_a_tenant_gets_the_room_of_its_expired_keys_although_the_node_is_not_full():
+    """They would otherwise be kept for as long as a peer is dead."""
+    store = new_store(max_idempotency_keys=6)
+    for _ in range(3):
+        add(store, "a", now=NOW - 2 * HOUR, key=new_key("tenant"))
+    assert fill_with_keys(store, "tenant") == 3
+
+
+def test_rows_that_await_garbage_collection_count_toward_the_limit_on_windows(monkeypatch):
+    monkeypatch.setattr("counter.store.state.FREE_ROWS", 0)
+    store = new_store(max_windows=100)
+    add(store, "stays")
+    for number in range(10):
+        add(store, f"job/{number}")
+        delete(store, f"job/{number}")
+    for write in add, reset:
+        with rejected(Reason.WINDOWS_FULL):
+            write(store, "new")
+    assert add(store, "stays").counts == [2]
+    delete(store, "stays")
+    collect_alone(store)
+    add(store, "new")
+
+
+def test_counters_that_have_ended_cannot_take_more_rows_than_the_windows_allow(monkeypatch):
+    monkeypatch.setattr("counter.store.state.FREE_ROWS", 0)
+    store = new_store(max_counters=1, max_windows=50)
+    with rejected(Reason.WINDOWS_FULL):
+        for second in range(0, 100, 2):
+            add(store, f"caller/{second}@1s", now=NOW + second)
+    assert store.usage().counters == 10
