@@ -3,10 +3,11 @@
 import csv
 import sqlite3
 import uuid
+from collections import Counter
 from datetime import date, timedelta
 
 import pytest
-from hypothesis import settings
+from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
@@ -48,9 +49,7 @@ class Reports(RuleBasedStateMachine):
     @rule(node=nodes, page=pages, suffix=suffixes, day=dates, value=st.integers(0, 2))
     def reset(self, node, page, suffix, day, value):
         self.write(node, "POST", f"/reset/{self.root}{page}{suffix}", {"at": day, "to": value})
-        self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
-        if value:
-            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), value))
+        self.set_in_sql(page, day, value)
 
     @rule(node=nodes, rows=st.lists(st.tuples(pages, dates, amounts), min_size=1), mode=modes)
     def write_rows(self, node, rows, mode):
@@ -58,11 +57,14 @@ class Reports(RuleBasedStateMachine):
         for page, day, amount in rows:
             body.setdefault(f"{self.root}{page}@1d", []).append([str(day), amount])
         self.write(node, "POST", "/increments", {"mode": mode}, json=body)
-        if mode == "set":
-            for page, day, _ in rows:
-                self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
+        sums = Counter()
         for page, day, amount in rows:
-            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
+            sums[page, day] += amount
+        for (page, day), amount in sums.items():
+            if mode == "set":
+                self.set_in_sql(page, day, amount)
+            else:
+                self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
 
     @rule(node=nodes, page=pages, suffix=suffixes)
     def delete(self, node, page, suffix):
@@ -107,6 +109,12 @@ class Reports(RuleBasedStateMachine):
         actual = sorted((self.page(name), start[:10], int(count)) for name, start, count in rows)
         assert actual == self.select("page, day, sum(amount)", "page, day", prefix, period)
 
+    def set_in_sql(self, page, day, value):
+        """Replace a day's events. A day that is set to 0 is as if it had never been written."""
+        self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
+        if value:
+            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), value))
+
     def write(self, node, method, path, query, **options):
         response = self.cluster[node].request(method, path, params=query | {"acks": 3}, **options)
         assert response.status_code == 200, response.text
@@ -127,5 +135,11 @@ class Reports(RuleBasedStateMachine):
 @pytest.mark.filterwarnings("ignore:Do not use the `random` module")
 @pytest.mark.parametrize("examples", [3, *[pytest.param(40, marks=pytest.mark.heavy)] * 5])
 def test_reports_match_sql(noon, cluster, examples):
-    options = settings(max_examples=examples, stateful_step_count=20, deadline=None, database=None)
+    options = settings(
+        max_examples=examples,
+        stateful_step_count=20,
+        deadline=None,
+        database=None,
+        phases=[Phase.generate],  # shrinking would outlast the timeout, and hide the failure
+    )
     run_state_machine_as_test(lambda: Reports(cluster), settings=options)
