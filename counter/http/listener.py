@@ -99,17 +99,16 @@ class ListenerMixIn(HTTPServer):
     def process_request(self, request: Any, client_address: Any) -> None:
         """Serve a new connection, and those that have arrived behind it."""
         with self._connections.paused():
-            self._serve(request, client_address)
-            self._serve_waiting(limit=BATCH_SIZE)
+            for connection, address in [(request, client_address), *self._accept(BATCH_SIZE)]:
+                self._serve(connection, address)
 
-    def _serve_waiting(self, limit: int) -> None:
-        """Serve the connections that have already arrived."""
+    def _accept(self, limit: int) -> list[tuple[socket.socket, Any]]:
+        """Return the connections that have already arrived."""
         arrivals: list[tuple[socket.socket, Any]] = []
         with contextlib.suppress(OSError):  # such as BlockingIOError, when there are no more
             while len(arrivals) < limit:
                 arrivals.append(self.get_request())
-        for connection, address in arrivals:
-            self._serve(connection, address)
+        return arrivals
 
     def _serve(self, connection: socket.socket, address: Any) -> None:
         if not self._connections.admit(connection):
@@ -135,6 +134,8 @@ class ListenerMixIn(HTTPServer):
         """Stop accepting, and wait for the responses to all requests that have arrived."""
         self._connections.is_closing = True
         self.shutdown()
-        self._serve_waiting(limit=self.request_queue_size)  # closing would reset them
+        arrivals = self._accept(self.request_queue_size)  # closing would reset them
         self.server_close()
+        for connection, address in arrivals:
+            self._serve(connection, address)
         self._connections.close(timeout_s)
