@@ -32,7 +32,7 @@ JUMP_GUARD_S = 3600.0
 PULL_TIMEOUT_S = 5.0
 
 
-def key_expiry_time(clocks: list[float], members: list[Peer]) -> float:
+def key_expiry_time(clocks: list[float], members: list[Peer], ttl_s: float) -> float:
     """Return the time before which expired records can go, given the members' clocks.
 
     A peer's time stops where we last had all of its rows. If it is 12:00 here, B's clock says
@@ -40,7 +40,7 @@ def key_expiry_time(clocks: list[float], members: list[Peer]) -> float:
     nodes that have counted the same request keep their records until they have met.
     """
     synced_until = [peer.synced_until or -math.inf for peer in members]
-    return min(clocks + synced_until) - EXPIRY_GRACE_S
+    return min(clocks + synced_until) - min(EXPIRY_GRACE_S, ttl_s)
 
 
 class GuardedClock:
@@ -104,8 +104,9 @@ class Upkeep:
         peer_clocks = self.peers.read_clocks(members)
         clocks = [self.clock.read(peer_clocks), *peer_clocks]
 
-        is_full = self.store.usage().idempotency_keys >= self.config.max_idempotency_keys
-        before = statistics.median_low(clocks) if is_full else key_expiry_time(clocks, members)
+        before = key_expiry_time(clocks, members, self.config.idempotency_window)
+        if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
+            before = statistics.median_low(clocks)  # even if one clock is slow
         self.store.collector.expire_keys(before)
 
         # A dead member may never tell us its time. But among a majority, one clock is right.
