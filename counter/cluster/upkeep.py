@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import covers
+from counter.model.names import parse_name
 from counter.model.retention import Policy
 from counter.process.system import Clock
 from counter.store.store import Store
@@ -96,7 +97,7 @@ class Upkeep:
         if self.peers.has_joined:  # until then, we have not seen the other clocks and policies
             self.expire()
             self.collect_garbage()
-            self.store.collector.forget_parsed_names()
+            parse_name.cache_clear()  # it may be the last place where a deleted name is
 
     def expire(self) -> None:
         """Free the windows and the idempotency records that have expired for every member."""

@@ -32,17 +32,8 @@ class Cutoffs:
         if width is PLAIN:
             return range(1)
         current = self._calendar.window_at(width, now)
-        first = max(0, current - self._policy.keep(counter, width), self.of(counter, width))
+        first = max(current - self._policy.keep(counter, width), self.under(counter).get(width, 0))
         return range(min(first, current), current + 1)  # a wrong clock must not block all writes
-
-    def of(self, counter: str, width: Width) -> int:
-        """Return the window before which a counter may have lost some. It is 0 if it has not."""
-        first = 0
-        for cutoff, window in self._first_windows.items():
-            scope = cutoff.scope
-            if window > first and scope.width == width.text and scope.includes(counter):
-                first = window
-        return first
 
     def under(self, prefix: str) -> dict[Width, int]:
         """Return, by width, the first window that no counter with this prefix can have lost."""

@@ -1,5 +1,6 @@
 """A node frees something only when the other members can no longer need it."""
 
+import gc
 import threading
 
 import pytest
@@ -9,6 +10,7 @@ from counter.cluster.upkeep import JUMP_GUARD_S, GuardedClock, Upkeep
 from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import new_id
+from counter.model.names import Name
 from counter.store.store import Store
 from peers import PeerTable
 from tests.cluster.fakes import ManualClock, new_member, new_message
@@ -92,6 +94,16 @@ def test_garbage_collection_waits_even_on_a_node_that_is_full():
     scene = Scene(max_windows=1)
     scene.add_peer(is_reachable=False)
     assert not scene.is_deleted_counter_freed()
+
+
+def test_a_deleted_name_leaves_the_cache_of_names():
+    scene = Scene()
+    scene.peers.has_joined = True
+    add(scene.store, "only-in-this-test")
+    delete(scene.store, "only-in-this-test")
+    scene.upkeep.run()
+    names = [each.text for each in gc.get_objects() if type(each) is Name]
+    assert "only-in-this-test" not in names
 
 
 def test_a_deleted_name_leaves_every_node_while_all_of_them_keep_counting(monkeypatch, request):

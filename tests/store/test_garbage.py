@@ -6,7 +6,7 @@ import pytest
 
 from counter.crdt.idempotency import Key
 from counter.errors import Reason
-from counter.model.names import DAY_S, Name, parse_width
+from counter.model.names import DAY_S, parse_width
 from counter.model.retention import Policy
 from tests.helpers import (
     HOUR,
@@ -53,16 +53,6 @@ def test_a_deleted_name_leaves_the_memory_of_every_node():
         sync(store, peer)
         collect_alone(node)
     assert "customer" not in find_text(store) + find_text(peer)
-
-
-def test_a_deleted_name_leaves_the_cache_of_names():
-    store = new_store()
-    add(store, "only-in-this-test")
-    delete(store, "only-in-this-test")
-    collect_alone(store)
-    store.collector.forget_parsed_names()
-    names = [each.text for each in gc.get_objects() if type(each) is Name]
-    assert "only-in-this-test" not in names
 
 
 def test_garbage_that_some_member_lacks_is_kept():
