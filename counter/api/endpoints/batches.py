@@ -65,13 +65,13 @@ def _parse_entries(
 ) -> tuple[dict[int, Entry], dict[int, Rejected]]:
     """Return the valid entries and the rejected ones, each by their number in the body."""
     grant, zone = request.grant, writer.calendar.zone
-    default_at = request.query.time("at", zone)
+    default_at, may_write_all = request.query.time("at", zone), "" in grant.write
     entries: dict[int, Entry] = {}
     rejections: dict[int, Rejected] = {}
     for number, (text, time, amount) in enumerate(_list_items(request.http.body)):
         try:
             name = parse_name(text)
-            if not grant.may_write(name):
+            if not (may_write_all or grant.may_write(name)):
                 raise grant.refusal(f"change {text}")
             at = default_at if time is None else parse_time("the time", str(time), zone)
             entry = writer.new_entry(name, check_integer("the amount", amount), at, now)
