@@ -327,6 +327,8 @@ class Counters:
             key, key_ttl = secrets.token_urlsafe(16), max(deadline, 0) + self.retry_window
         if key:
             request.key = Key(key, key_ttl, first_sent_at=key_time or time.time())
+            if key_time:  # this is a retry, and so it may have counted
+                request.key.clock_offset = self._clock.offset
         if acks > 1 or durable:
             wait = self._server_wait(request, deadline)
             request.query |= {"acks": acks, "durable": durable, "timeout": wait}

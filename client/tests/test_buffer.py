@@ -323,13 +323,16 @@ def test_wrong_local_clock_loses_nothing(counters, shift_clock, days, suffix):
 def test_a_retry_keeps_its_time_when_the_cluster_clock_moves(scripted_node, connect, one_round):
     """A request with the same key but other times would not be recognized as a retry."""
     now = time.time()
-    too_old = response(400, {"type": "/problems/key-too-old", "time": now + 3600})
-    node = scripted_node(response(200, {"time": now}), CUT, too_old, COUNTED)
-    buffer = connect(node).buffer(interval=60)
+    node = scripted_node(response(200, {"time": now}), CUT, COUNTED)
+    counters = connect(node)
+    buffer = counters.buffer(interval=60)
     buffer.add("visits@1h")
-    assert [buffer.flush(60), buffer.flush(60)] == [False, True]
-    _time, first, *retries = node.requests
-    assert [retry.body for retry in retries] == [first.body] * 2
+    assert not buffer.flush(60)
+    counters._clock.check(now + 3600, asked_at=now)
+    assert buffer.flush(60)
+    _time, first, retry, *_ = node.requests
+    assert retry.body == first.body
+    assert float(retry.headers["Idempotency-Time"]) < now + 1800
 
 
 def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(

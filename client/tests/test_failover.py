@@ -292,6 +292,15 @@ def test_client_with_a_wrong_clock_still_counts(shared_node, connect, shift_cloc
     assert counters.increment(f"skew{seconds}") == 3
 
 
+def test_a_write_that_may_have_counted_is_not_dated_anew_for_a_fast_node(scripted_node, connect):
+    """That node's record would not overlap the first one, and so both would count."""
+    too_old = response(400, {"type": "/problems/key-too-old", "time": time.time() + 600})
+    node = scripted_node(CUT, too_old, COUNTED)
+    with pytest.raises(MayHaveCounted):
+        connect(node).increment("x")
+    assert len({request.headers["Idempotency-Time"] for request in node.requests}) == 1
+
+
 def test_clients_agree_on_a_counters_node_whatever_the_order_of_their_lists():
     urls = ["http://a", "http://b", "http://c"]
     names = [f"hashed/{number}" for number in range(50)]

@@ -89,16 +89,29 @@ class Failover:
 
     def _attempt(self, node: Node, request: Request, timeout: float) -> Response:
         """Send a request, and again if the node refuses it because our clock is wrong."""
-        offset, asked_at = self._clock.offset, time.time()
+        offset, asked_at = self._offset_for(request), time.time()
         try:
-            return node.send(request, timeout, offset)
+            return self._send_once(node, request, timeout, offset)
         except Refused as error:
             if error.node_time is None:
                 raise
             self._clock.check(error.node_time, asked_at)
-            if self._clock.offset == offset:
+            if self._offset_for(request) == offset:
                 raise
-        return node.send(request, timeout, self._clock.offset)
+        return self._send_once(node, request, timeout, self._offset_for(request))
+
+    def _send_once(self, node: Node, request: Request, timeout: float, offset: float) -> Response:
+        try:
+            return node.send(request, timeout, offset)
+        except (MayHaveCounted, NotSafeYet):
+            if request.key:
+                request.key.clock_offset = offset
+            raise
+
+    def _offset_for(self, request: Request) -> float:
+        if request.key and request.key.clock_offset is not None:
+            return request.key.clock_offset
+        return self._clock.offset
 
 
 def is_final(request: Request, error: CounterError) -> bool:

@@ -31,7 +31,7 @@ NODE_CONTENT_TYPES = ("application/", "text/csv", "text/event-stream")
 CLUSTER_PROBLEMS = {"/problems/keys-full", "/problems/not-arrived", "/problems/peers-late"}
 
 
-@dataclass(frozen=True)
+@dataclass
 class Key:
     """An idempotency key.
 
@@ -40,11 +40,14 @@ class Key:
         ttl: How many seconds nodes remember the key, or None for their default.
         first_sent_at: When it was first used, by this host's clock. Nodes refuse the request once
             that is more than `ttl` ago, because they may have counted and forgotten it.
+        clock_offset: Set once the request may have counted. A retry that followed a node with a
+            wrong clock would then look like a new request.
     """
 
     text: str
     ttl: float | None
     first_sent_at: float
+    clock_offset: float | None = None
 
     def to_headers(self, clock_offset: float) -> dict[str, str]:
         """Return the headers for nodes whose clocks are `clock_offset` seconds ahead of ours."""
