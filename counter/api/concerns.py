@@ -131,6 +131,7 @@ class ReadBarrier:
     def _pull(self, deadline: float, *, skip_dead: bool) -> int:
         """Fetch what the peers have, and return how many nodes that covers."""
         self.lifecycle.require_joined()
+        members = {peer.id for peer in self.peers.known()}
         peers = self.peers.active() if skip_dead else self.peers.known()
         missing = [peer.address for peer in peers if not peer.is_active]
         has_met_nobody = not self.peers.members()
@@ -143,4 +144,6 @@ class ReadBarrier:
             addresses = ", ".join(peer.address for peer in late)
             detail = f"{len(late)} of {len(peers)} peers did not respond in time: {addresses}"
             raise Rejected(Reason.PEERS_LATE, detail)
+        if {peer.id for peer in self.peers.known()} != members:
+            return self._pull(deadline, skip_dead=skip_dead)  # a peer may have moved its counts
         return 1 + len(peers)
