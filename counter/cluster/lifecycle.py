@@ -84,7 +84,7 @@ class Lifecycle:
         """Return why this node may still lack counts. The first line that applies decides.
 
         What it has seen                                 It waits
-        all the counts of a peer that has joined         no longer
+        all the counts of a peer that lacks none         no longer
         a peer with counts that it has yet to fetch      for as long as that takes
         a seed with another secret or other settings     until that changes
         nothing from a peer, a seed or a peer's seed     until --join-timeout
@@ -95,7 +95,8 @@ class Lifecycle:
         if self.peers.has_full_copy:
             return None
         # A peer that is itself still joining may have counts too, from its data file.
-        sources = [peer for peer in peers if peer.has_joined or not peer.has_synced]
+        complete = [peer for peer in peers if peer.has_joined and not peer.member.has_silent_seeds]
+        sources = complete + [peer for peer in peers if not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
             return CATCHING_UP
         if any(isinstance(error, PeerRefused) for error in seed_errors):
@@ -171,10 +172,8 @@ class Lifecycle:
     def drain(self) -> None:
         """Stop counting, get everything to the peers, and leave the cluster."""
         self.is_stopping = True
-        self.store.ownership.close()
-        successors = [peer for peer in self.peers.reachable() if peer.has_joined]
-        if successors:
-            self.store.ownership.hand_off_all(successors[0].id)
+        successors = (peer.id for peer in self.peers.reachable() if peer.has_joined)
+        self.store.ownership.close(next(successors, None))
         self._wait_for_peers_to_catch_up()
         self.gossip.leave(LEAVE_TIMEOUT_S)
 

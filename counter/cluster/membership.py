@@ -39,7 +39,7 @@ class Peer:
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
         clock_origin: Its Unix time when our monotonic clock was 0; None until it has told us.
-        synced_until: We have everything that it had at this time on its clock; None if never.
+        synced_until: We have everything that it had at this Unix time; None if never.
         pulled_at: When our last successful sync with it began, on our monotonic clock.
     """
 
@@ -123,10 +123,10 @@ class PeerView:
         return [peer for peer in self._peers.values() if peer.is_reachable]
 
     def restarting(self) -> list[Peer]:
-        """Return the peers that have left within the hour, unless another has their address."""
+        """Return the peers that have left lately, or all if we are alone, unless replaced."""
         taken = {self.own.address, *(peer.address for peer in self.known())}
         absent = [peer for peer in self._peers.values() if peer.address not in taken]
-        return [peer for peer in absent if self.silent_s(peer) < RESTART_S]
+        return [peer for peer in absent if self.silent_s(peer) < RESTART_S or not self.known()]
 
     def read_clocks(self, peers: list[Peer]) -> list[float]:
         """Return what some peers' clocks must show by now, for those that have ever told us."""

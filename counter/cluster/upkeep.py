@@ -6,9 +6,9 @@
     Records            when they have expired, and every member has synced since
     Deleted counters   when every member has the deletion, and has synced since
 
-A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. The
-exception is a node that is full of records. It drops the expired ones without waiting, and so a
-retry that was also counted by a member that is out of reach may count twice.
+A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. A node
+that has reached none of its cluster waits for its seeds. But a node that is full of records drops
+the expired ones, and so a retry that an absent member has also counted may count twice.
 """
 
 import logging
@@ -61,7 +61,7 @@ class GuardedClock:
         self._clock = clock
         self.time = clock.time()
         self._read_at = clock.monotonic()
-        self._jumped_at: float | None = None
+        self._jump_s = self._jumped_at = 0.0  # how far the system clock is ahead, and since when
 
     def resume_from(self, saved_at: float) -> None:
         """Continue from when a data file was saved, since a machine may boot with a wrong clock."""
@@ -72,13 +72,12 @@ class GuardedClock:
         system_time, now = self._clock.time(), self._clock.monotonic()
         self.time += now - self._read_at
         self._read_at = now
+        if abs(system_time - self.time - self._jump_s) > MAX_SKEW_S:
+            self._jump_s, self._jumped_at = system_time - self.time, now
+            log.info("the clock is %d s ahead of what was expected", self._jump_s)
         is_plausible = system_time <= max([self.time, *peer_times]) + MAX_SKEW_S
-        has_lasted = self._jumped_at is not None and now - self._jumped_at >= JUMP_GUARD_S
-        if is_plausible or has_lasted:
-            self.time, self._jumped_at = system_time, None
-        elif self._jumped_at is None:
-            self._jumped_at = now
-            log.info("the clock is %d s ahead of what was expected", system_time - self.time)
+        if is_plausible or now - self._jumped_at >= JUMP_GUARD_S:
+            self.time, self._jump_s = system_time, 0.0
         return self.time
 
 
@@ -111,18 +110,18 @@ class Upkeep:
         self.store.collector.expire_keys(before)
 
         # A dead member may never tell us its time. But among a majority, one clock is right.
-        if len(clocks) > (1 + len(members)) / 2:
+        if len(clocks) > (1 + len(members)) / 2 and not self.peers.own.has_silent_seeds:
             earliest = min(clocks + self.peers.read_clocks(restarting)) - EXPIRY_GRACE_S
             rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
-            policies = frozenset(map(Policy.parse, rules))
-            self.store.collector.expire_windows(policies, earliest, statistics.median_high(clocks))
+            self.store.collector.expire_windows(frozenset(map(Policy.parse, rules)), earliest)
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""
         vector, members = self.store.vector(), self.peers.known()
         # A peer that is still joining is sent no rows.
         are_all_present = all(peer.is_reachable and peer.has_joined for peer in members)
-        if self.store.usage().garbage_rows == 0 or not are_all_present:
+        has_garbage = self.store.usage().garbage_rows > 0
+        if not has_garbage or not are_all_present or self.peers.own.has_silent_seeds:
             return
         # After this, they have our resets, and we have all that they counted before those.
         late = self.pull_from(members, PULL_TIMEOUT_S)

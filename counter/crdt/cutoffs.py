@@ -44,14 +44,10 @@ class Cutoffs:
                 firsts[width] = max(firsts.get(width, 0), window)
         return firsts
 
-    def advance(self, replica: str, scope: Scope, deleted: int, now: float) -> None:
-        """Move a scope's cutoff past a window that is about to be deleted.
-
-        The new row replaces the scope's others, including any that a wrong clock put in the future.
-        """
-        current = self._calendar.window_at(parse_width(scope.width), now)
+    def advance(self, replica: str, scope: Scope, deleted: int) -> None:
+        """Move a scope's cutoff past a window that is about to be deleted. It never moves back."""
         others = [cutoff for cutoff in self._first_windows if cutoff.scope == scope]
-        if any(deleted < self._first_windows[cutoff] <= current for cutoff in others):
+        if any(deleted < self._first_windows[cutoff] for cutoff in others):
             return
         for cutoff in others:
             self._table.remove(replica, cutoff)

@@ -155,9 +155,11 @@ def test_expiry_waits_for_the_slowest_clock_and_the_longest_policy(peer, has_lef
     assert not scene.is_old_window_freed()
 
 
-def test_the_policy_of_a_member_that_has_left_lapses_after_an_hour():
+def test_the_policy_of_a_member_that_has_left_lapses_after_an_hour_unless_we_are_alone():
     scene = Scene()
     scene.peers.merge([new_member(keep=["@1s=4000"], has_left=True, silent_s=RESTART_S)])
+    assert not scene.is_old_window_freed()
+    scene.add_peer()
     assert scene.is_old_window_freed()
 
 
@@ -203,12 +205,21 @@ def clock():
 
 def test_a_jump_ahead_is_believed_only_after_an_hour(clock):
     guarded = GuardedClock(clock)
-    clock.time = lambda: NOW + YEAR
+    clock.time = lambda: NOW + YEAR + clock.now
     assert guarded.read(peer_times=[]) == NOW
     clock.now = JUMP_GUARD_S - 1
     assert guarded.read(peer_times=[]) == NOW + clock.now
     clock.now = JUMP_GUARD_S
-    assert guarded.read(peer_times=[]) == NOW + YEAR
+    assert guarded.read(peer_times=[]) == clock.time()
+
+
+def test_a_second_jump_has_to_last_an_hour_of_its_own(clock):
+    guarded = GuardedClock(clock)
+    guarded.resume_from(saved_at=NOW - 60)  # even a minute of downtime is a jump
+    guarded.read(peer_times=[])
+    clock.now = JUMP_GUARD_S
+    clock.time = lambda: NOW + YEAR
+    assert guarded.read(peer_times=[]) == NOW - 60 + clock.now
 
 
 def test_a_jump_ahead_is_believed_at_once_if_a_peer_shows_the_same_time(clock):

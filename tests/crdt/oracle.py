@@ -217,7 +217,7 @@ class Schedule:
 
     def expire(self, node, other):
         """Expire windows by this node's policy alone, as if it knew no other."""
-        node.store.collector.expire_windows(frozenset([node.policy]), self.now, self.now)
+        node.store.collector.expire_windows(frozenset([node.policy]), self.now)
         node.store.collector.expire_keys(self.now)
 
     def save(self, node, other):
@@ -226,7 +226,7 @@ class Schedule:
 
     def restart(self, node, other):
         if self.random.random() < 0.5:  # a graceful shutdown, or else a crash
-            node.store.ownership.hand_off_all(other.id)
+            node.store.ownership.close(other.id)
             node.sync(other)
         known = [file for file in self.backups if covers(other.store.vector(), file.vector)]
         backup = self.random.choice(self.backups if self.is_wild else known)

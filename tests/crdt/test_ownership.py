@@ -13,8 +13,8 @@ def new_node():
 
 
 def leave(store, successor_id):
-    store.ownership.close()
-    store.ownership.hand_off_all(successor_id)
+    store.ownership.close(None)
+    store.ownership.close(successor_id)
 
 
 def test_a_successor_continues_the_replica_of_a_node_that_left():

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from counter.cluster.membership import RESTART_S
 from tests.simulation.network import EPOCH_S
 
 TTL_S = 60
@@ -108,6 +109,31 @@ def test_an_old_data_file_does_not_bring_back_a_deleted_counter(network, disks, 
     assert [node.count() for node in network.alive()] == [0, 0, 0]
 
 
+def test_a_node_that_starts_from_a_backup_in_a_partition_keeps_its_deletions(network, disks, trio):
+    """A backup lists no members, so only its seeds show that the node is not alone."""
+    trio[0].increment(amount=100)
+    network.run(3)
+    network.partition(["h3:1"])
+    network.kill("h3:1")
+    node = network.start("h3:1", ["h1:1"], file=trio[2].back_up())
+    network.wait_until(node.has_joined, timeout_s=60)
+    node.request("DELETE /count/a")
+    trio[0].increment(amount=1)
+    network.run(30)
+    network.heal()
+    network.wait_until(network.is_healthy, timeout_s=60)
+    assert [node.count() for node in network.alive()] == [1, 1, 1]
+
+
+def test_deleting_a_counter_that_has_expired_erases_its_name_from_the_files(network, disks):
+    node = network.start("h1:1")
+    node.increment("secret@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    node.request("DELETE /count/secret@1m")
+    network.run(60)
+    assert [path for path in network.folder.iterdir() if b"secret" in path.read_bytes()] == []
+
+
 # A node with the wrong --keep
 
 
@@ -115,7 +141,15 @@ LONG_KEEP = ["@1m=60"]
 
 
 def read_first_minute(node):
-    return node.request(f"GET /count/visits@1m?at={EPOCH_S:.0f}").body.get("count")
+    reply = node.request(f"GET /count/visits@1m?at={EPOCH_S:.0f}")
+    return reply.body["count"] if reply.status == 200 else reply.problem
+
+
+def restart(network, node, seeds=(), **options):
+    """Shut a node down if it is running, and start it again from its data file."""
+    if node.alive:
+        network.shut_down(node.address)
+    return network.start(node.address, seeds, file=node.release_file(), **options)
 
 
 @pytest.mark.parametrize("is_a_copy", [False, True])
@@ -130,11 +164,65 @@ def test_a_stray_node_cannot_make_the_others_hide_or_delete_windows(
     stray.request("DELETE /count/test")  # so that it has purged a tombstone, and sends all rows
     network.run(2 * 60 + FREED_WITHIN_S)
     assert stray.count("visits@1m", EPOCH_S) == 0
-    network.shut_down("h3:1")
-    network.start("h3:1", ["h1:1"], file=stray.release_file())
+    restart(network, stray, ["h1:1"])
     network.run(FREED_WITHIN_S)
     assert [read_first_minute(node) for node in nodes] == [7, 7]
-    assert "one node has deleted windows of visits@1m that the other keeps" in caplog.text
+    assert "a stray node has deleted windows of *@1m that the cluster keeps" in caplog.text
+
+
+def test_a_member_with_a_short_keep_refuses_a_stray_node_on_behalf_of_the_others(network, disks):
+    network.start("h1:1", keep=LONG_KEEP).increment("visits@1m", 7)
+    member, stray = network.start("h2:1", ["h1:1"]), network.start("h3:1")
+    stray.increment("other@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    restart(network, stray, ["h1:1"])
+    network.run(FREED_WITHIN_S)
+    assert member.count("visits@1m", EPOCH_S) == 7
+
+
+def test_a_cutoff_in_the_future_does_not_hide_what_is_counted_later(network, disks):
+    node = network.start("h1:1", keep=LONG_KEEP)
+    network.clock_errors["h2:1"] = 900
+    stray = network.start("h2:1")
+    stray.increment("other@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.clock_errors.clear()
+    restart(network, stray, ["h1:1"], keep=LONG_KEEP)
+    node.increment("visits@1m", 7)
+    network.run(5 * 60)
+    assert node.request("GET /count/visits@1m?last=7").body["total"] == 7
+
+
+def test_a_clock_that_is_set_back_does_not_take_back_a_cutoff(network, disks):
+    node = network.start("h1:1")
+    for error_s in 0, -3600:
+        network.clock_errors["h1:1"] = error_s
+        node.increment("visits@1m", 7)
+        network.run(2 * 60 + FREED_WITHIN_S)
+    network.clock_errors.clear()
+    assert read_first_minute(restart(network, node, keep=LONG_KEEP)) == "window-expired"
+
+
+def test_a_node_that_returns_with_a_longer_keep_accepts_what_has_expired(network, disks, trio):
+    trio[2].increment("visits@1m", 7)
+    network.shut_down("h3:1")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    node = restart(network, trio[2], ["h1:1"], keep=LONG_KEEP)
+    network.wait_until(network.is_healthy)
+    assert read_first_minute(node) == "window-expired"
+
+
+def test_a_short_keep_deletes_nothing_at_the_first_node_of_a_cold_start(network, disks):
+    network.min_pause_s = 5
+    nodes = [network.start(address, ["h1:1"], keep=["@1m=600"]) for address in ("h1:1", "h2:1")]
+    network.wait_until(network.is_healthy, timeout_s=60)
+    nodes[0].increment("visits@1m", 7)
+    for address in "h2:1", "h1:1":
+        network.shut_down(address)
+    network.run(2 * RESTART_S)
+    first = restart(network, nodes[0])
+    network.run(2 * 60 + FREED_WITHIN_S)
+    assert first.count("visits@1m", EPOCH_S) == 7
 
 
 def test_a_node_that_has_expired_windows_on_its_own_joins_nodes_with_the_same_keep(network, disks):

@@ -22,9 +22,9 @@ from tests.helpers import (
 )
 
 
-def expire(store, now, *policies, latest=None):
+def expire(store, now, *policies):
     policies = frozenset(Policy.parse(rules) for rules in policies or [[]])
-    store.collector.expire_windows(policies, earliest=now, latest=latest or now)
+    store.collector.expire_windows(policies, now)
 
 
 def find_text(root):
@@ -94,12 +94,12 @@ def test_raising_the_retention_keeps_what_exists_and_hides_what_is_gone():
         add(new, "v@1d", at=NOW - 34 * DAY_S)
 
 
-def test_a_cutoff_from_a_wrong_clock_goes_away():
+def test_a_cutoff_in_the_future_leaves_the_current_window_usable():
     store = new_store()
-    for now in NOW + DAY_S, NOW:
-        add(store, "v@1s", now=now)
-        expire(store, now + 20)
-    assert len(store.snapshots.take("v@1s", NOW + 20).kept) == 11
+    add(store, "v@1s", now=NOW + DAY_S)
+    expire(store, NOW + DAY_S + 20)
+    add(store, "v@1s", at=NOW)
+    assert store.snapshots.take("v@1s", NOW).current_count == 1
 
 
 def test_a_slow_clock_does_not_take_back_a_cutoff():
@@ -108,7 +108,7 @@ def test_a_slow_clock_does_not_take_back_a_cutoff():
     add(slow, "v@1s")
     expire(fast, NOW + 100)
     sync(fast, slow)
-    expire(slow, NOW + 20, latest=NOW + 100)
+    expire(slow, NOW + 20)
     assert slow.snapshots.cutoffs_under("") == {parse_width("1s"): NOW + 51}
 
 
