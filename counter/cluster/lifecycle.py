@@ -128,20 +128,20 @@ class Lifecycle:
 
     # What a request may require
 
-    def wait_to_join(self) -> None:
-        """Hold a request that comes just after the start, since joining is usually quick."""
+    def is_joining(self) -> bool:
+        """Return whether this node may lack counts. Just after the start, wait to see."""
         if not self.peers.has_joined:
             self.progress.wait_until(lambda: self.peers.has_joined, HOLD_S - self.uptime_s)
-
-    def is_joining(self) -> bool:
-        """Return whether this node may lack counts, even after wait_to_join()."""
-        self.wait_to_join()
         return not self.peers.has_joined
 
     def require_joined(self) -> None:
         """Raise Rejected if a request that depends on the counts has to go elsewhere."""
         if self.is_joining():
             raise Rejected(Reason.NOT_READY, "this node is still catching up; try another one")
+
+    def can_take_any_write(self) -> bool:
+        """Return whether require_writable() has nothing to object to, as is usual."""
+        return self.peers.has_joined and not self.peers.is_clock_outvoted
 
     def require_writable(self, *, needs_counts: bool, needs_clock: bool) -> None:
         """Raise Rejected if a write has to go elsewhere.

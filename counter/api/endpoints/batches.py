@@ -32,7 +32,7 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     is_dry_run = request.query.flag("dry_run")
     is_lenient = "handling=lenient" in request.http.headers.get("prefer", "")
 
-    now = writer.begin()
+    now = writer.clock.time()
     entries, rejections = _parse_entries(writer, request, now, is_reset=is_reset)
     if not is_lenient:
         for rejection in rejections.values():
@@ -47,7 +47,8 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
             rejections[numbers[position]] = rejection
             if not is_dry_run:
                 monitor.record_rejection(rejection)
-        write.entries = [entry for number, entry in entries.items() if number not in rejections]
+        numbered = zip(numbers, write.entries, strict=True)
+        write.entries = [entry for number, entry in numbered if number not in rejections]
         fields["rejected"] = _describe(rejections)
     if is_dry_run:
         writer.store.check(write)
@@ -90,7 +91,7 @@ def _list_items(body: bytes) -> list[Item]:
     document = parse_json(body)
     items: list[Item] = []
     for text, value in document.items() if isinstance(document, dict) else ():
-        if not isinstance(value, list):
+        if type(value) is not list:
             items.append((text, None, value))
         elif value and all(isinstance(pair, list) and len(pair) == 2 for pair in value):
             items += [(text, time, amount) for time, amount in value]
