@@ -1,96 +1,109 @@
-"""The clients of a simulated cluster, and the oracle that checks what nodes report.
+"""The clients of a simulated cluster. They tell the oracle what they write, and check their reads.
 
-The oracle remembers every request. Given a node's version vector, it works out each count by brute
-force: one copy of each request that the node has applied, unless a deletion had seen it.
-tests/crdt/test_convergence.py does the same for stores, with more kinds of write.
+A request starts at a random node and runs alongside everything else, so requests race each other.
 """
 
-import random
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from datetime import datetime
 from functools import partial
+from typing import NamedTuple
 
-from counter.crdt.table import Vector, WriteId
 from tests.simulation.network import Network
-from tests.simulation.node import Node
+from tests.simulation.node import Node, Reply
+from tests.simulation.oracle import (
+    Id,
+    Increment,
+    Oracle,
+    Reset,
+    Zone,
+    includes,
+)
 
 KEY_TTL_S = 100.0
-
-WINDOW_S, KEEP = 30, 2
-SERIES = f"s@{WINDOW_S}s"
-KEEP_RULE = f"@{WINDOW_S}s={KEEP}"
-NEVER_DELETED = ["a", "b", "c", SERIES]
-SOMETIMES_DELETED = ["x", "y"]  # without keys, since a retry of an erased request may count or not
 AMOUNTS = (-3, -1, 1, 2, 5)
+
+# The names of those that may be reset or deleted are long enough to search a file for.
+ERASABLE = ["erasable-x", "erasable-y", "e/erasable@30s", "d/erasable@1d"]
+COUNTERS = ["a", "b", "s/kept@30s", *ERASABLE]
+PLAIN = [counter for counter in COUNTERS if "@" not in counter]
+WINDOWED = [counter for counter in COUNTERS if "@" in counter]
+
+# How many past windows a node keeps of each counter.
+Policy = dict[str, int]
+POLICIES = [dict(zip(WINDOWED, keeps, strict=True)) for keeps in [(1, 2, 1), (2, 9, 1), (9, 4, 3)]]
+LONGEST_POLICY = {counter: max(policy[counter] for policy in POLICIES) for counter in WINDOWED}
+
+# Why a node may turn down a valid request. All but the first three take a wrong clock.
+PROBLEMS = {
+    "not-ready",
+    "stopping",
+    "window-expired",
+    "time-unknown",
+    "time-in-future",
+    "key-too-old",
+}
+
+
+def keep_rules(policy: Policy) -> list[str]:
+    """Return a policy as values of --keep, such as "s/@30s=2"."""
+    return [f"{name[:2]}@{name.partition('@')[2]}={keep}" for name, keep in policy.items()]
+
+
+class Entry(NamedTuple):
+    """One amount in a batch. Without `at`, it goes into the node's current window."""
+
+    counter: str
+    at: int | None
+    amount: int
 
 
 @dataclass(eq=False)
-class Request:
+class Batch:
     """A batch of increments, which may be delivered several times and to different nodes.
 
     Attributes:
-        amounts: The amount to add to each counter.
+        entries: In the order of the body.
         sent_at: The Unix time of the first attempt.
         key: Its Idempotency-Key, if it has one.
+        is_lenient: Whether a node may count some entries and reject others.
         ids: An id for each time that a node has counted it.
     """
 
-    amounts: dict[str, int]
+    entries: list[Entry]
     sent_at: float
-    key: str = ""
-    ids: set[WriteId] = field(default_factory=set)
+    key: str
+    is_lenient: bool
+    ids: list[Id] = field(default_factory=list)
 
-    def is_in(self, vector: Vector) -> bool:
-        return any(write_id.is_in(vector) for write_id in self.ids)
-
-
-@dataclass(frozen=True)
-class Deletion:
-    """The deletion of a counter, with the vector that its node had."""
-
-    name: str
-    id: WriteId
-    seen: Vector
+    def body(self) -> dict[str, list[tuple[int | None, int]]]:
+        body: dict[str, list[tuple[int | None, int]]] = {}
+        for counter, at, amount in self.entries:
+            body.setdefault(counter, []).append((at, amount))
+        return body
 
 
 class Clients:
-    """Sends random requests and retries, and checks the resulting counts."""
+    """Sends random requests and retries, and checks the responses.
+
+    Attributes:
+        oracle: Knows every write that these clients have made.
+        policies: The policy of each node.
+        agreed: How many windows no node may delete, because some member has always kept them.
+    """
 
     def __init__(
-        self, network: Network, rng: random.Random, running_nodes: Callable[[], list[Node]]
+        self, network: Network, zone: Zone, running_nodes: Callable[[], list[Node]]
     ) -> None:
+        self.oracle = Oracle()
+        self.policies: dict[Node, Policy] = {}
+        self.agreed: Policy = {}
         self._network = network
-        self._random = rng
+        self._random = network.rng
+        self._zone = zone
         self._running_nodes = running_nodes
-        self._requests: list[Request] = []
-        self._deletions: list[Deletion] = []
-
-    # The workload.
-
-    def send_plain(self, node: Node | None = None) -> None:
-        """Send a request without a key."""
-        request = self._new_request([*NEVER_DELETED, *SOMETIMES_DELETED])
-        self._run_at(node, partial(self._deliver, request))
-
-    def send_keyed(self) -> None:
-        request = self._new_request(NEVER_DELETED, key=f"key-{len(self._requests)}")
-        self._run_at(None, partial(self._deliver, request))
-
-    def retry(self) -> None:
-        """Resend a recent request to any node, as a client or a proxy might."""
-        oldest = self._network.true_time() - KEY_TTL_S
-        if recent := [each for each in self._requests if each.key and each.sent_at > oldest]:
-            self._run_at(None, partial(self._deliver, self._random.choice(recent)))
-
-    def delete(self) -> None:
-        self._run_at(None, partial(self._delete, self._random.choice(SOMETIMES_DELETED)))
-
-    def _new_request(self, names: list[str], key: str = "") -> Request:
-        chosen = self._random.sample(names, self._random.choice((1, 1, 2, 4)))
-        amounts = {name: self._random.choice(AMOUNTS) for name in chosen}
-        self._requests.append(Request(amounts, self._network.true_time(), key))
-        return self._requests[-1]
+        self._batches: list[Batch] = []
 
     def _run_at(self, node: Node | None, send: Callable[[Node], None]) -> None:
         """Start a request at a node, by default a random one, without waiting for its response."""
@@ -99,75 +112,185 @@ class Clients:
         if node:
             self._network.spawn(node, partial(send, node))
 
-    def _deliver(self, request: Request, node: Node) -> None:
-        query = f"?at={int(request.sent_at)}" if SERIES in request.amounts else ""
+    # Increments.
+
+    def send_plain(self, node: Node | None = None) -> None:
+        """Send a batch without a key."""
+        self._run_at(node, partial(self._deliver, self._new_batch(key="")))
+
+    def send_one(self, counter: str) -> None:
+        batch = Batch([Entry(counter, None, 1)], self._network.true_time(), "", is_lenient=False)
+        self._run_at(None, partial(self._deliver, batch))
+
+    def send_keyed(self) -> None:
+        """Send a batch with a key, and sometimes a retry that races it."""
+        batch = self._new_batch(key=f"key-{len(self._batches)}")
+        for _ in range(self._random.choice((1, 1, 2))):
+            self._run_at(None, partial(self._deliver, batch))
+
+    def retry(self) -> None:
+        """Resend a recent batch to any node, as a client or a proxy might."""
+        oldest = self._network.true_time() - KEY_TTL_S
+        if recent := [each for each in self._batches if each.key and each.sent_at > oldest]:
+            self._run_at(None, partial(self._deliver, self._random.choice(recent)))
+
+    def _new_batch(self, key: str) -> Batch:
+        is_lenient = self._random.random() < 0.3
+        entries = []
+        for counter in self._random.sample(COUNTERS, self._random.choice((1, 1, 2, 4))):
+            # Only some policies keep an older window, so each node may reject different entries.
+            for age in (0, self._random.randint(1, 4)) if is_lenient else (0,):
+                at = self._choose_time(counter, age)
+                entries.append(Entry(counter, at, self._random.choice(AMOUNTS)))
+        self._batches.append(Batch(entries, self._network.true_time(), key, is_lenient))
+        return self._batches[-1]
+
+    def _choose_time(self, counter: str, age: int) -> int | None:
+        """Return an `at` for the window that is `age` before the current one, or else None."""
+        if counter not in WINDOWED or (age == 0 and self._random.random() < 0.3):
+            return None
+        now = int(self._network.true_time())
+        window = self._zone.window_at(counter, now) - age
+        start, end = (self._zone.start_of(counter, each) for each in (window, window + 1))
+        return min(now, self._random.choice((start, end - 1)))
+
+    def _deliver(self, batch: Batch, node: Node) -> None:
+        if batch.ids and self._has_synced_in_the_future():
+            return  # see test_a_retry_across_a_partition_counts_once_although_a_clock_was_fast
+        copies: dict[int, Increment] = {}  # by entry number
+
+        def record(uuid: str, is_replay: bool) -> None:
+            write_id = Id.parse(uuid)
+            if is_replay:
+                assert write_id in batch.ids, "a request was mistaken for another"
+                return
+            vector = node.store.vector()
+            assert not any(each.is_in(vector) for each in batch.ids), "a retry was counted again"
+            batch.ids.append(write_id)
+            for number, (counter, at, amount) in enumerate(batch.entries):
+                window = self._zone.window_at(counter, at or node.now())
+                copies[number] = Increment(write_id, window, amount)
+                self.oracle.copies[counter][batch, number].append(copies[number])
+
+        # Only its response says what a lenient batch has skipped, so that must not wait.
+        acks = 1 if batch.is_lenient else self._choose_acks()
         reply = node.handle(
-            f"POST /increments{query}", request.amounts, request.key, request.sent_at
+            f"POST /increments?acks={acks}",
+            batch.body(),
+            batch.key,
+            batch.sent_at,
+            prefer="handling=lenient" if batch.is_lenient else "",
+            on_write=record,
         )
-        if reply.status != 200:
-            assert reply.problem in {
-                "not-ready",
-                "stopping",
-                # A node with a wrong clock gives one of these.
-                "time-unknown",
-                "time-in-future",
-                "window-expired",
-                "key-too-old",
-            }
+        self._check_write(reply, acks)
+        for rejection in reply.body.get("rejected", []) if copies else []:
+            number = rejection["entry"]
+            self.oracle.copies[batch.entries[number].counter][batch, number].remove(copies[number])
+
+    def _has_synced_in_the_future(self) -> bool:
+        future = self._network.true_time() + KEY_TTL_S / 2
+        peers = [peer for node in self._network.alive() for peer in node.peers.known()]
+        return any(peer.has_synced and peer.synced_until > future for peer in peers)
+
+    def _choose_acks(self) -> int:
+        return self._random.choice((1, 1, 1, 1, 2, 3))
+
+    def _check_write(self, reply: Reply, acks: int) -> None:
+        """Assert that a write is stored on as many nodes as its response says."""
+        if reply.status not in (200, 202):
+            assert reply.problem in PROBLEMS
             return
-        write_id = WriteId.parse(reply.body["id"])
-        if "Idempotent-Replayed" in reply.headers:
-            assert write_id in request.ids, "a request was mistaken for another"
-        else:
-            assert not request.is_in(node.store.vector()), "a retry was counted again"
-            request.ids.add(write_id)
+        assert (reply.status == 200) == (reply.body["acks"] >= acks)
+        write_id = Id.parse(reply.body["id"])
+        nodes = self._network.processes.values()  # one may have crashed since it acknowledged
+        holders = [node for node in nodes if write_id.is_in(node.store.vector())]
+        assert len(holders) >= reply.body["acks"], "fewer nodes have a write than acknowledged it"
 
-    def _delete(self, name: str, node: Node) -> None:
-        reply = node.handle(f"DELETE /count/{name}")
+    # Resets and deletions.
+
+    def reset(self) -> None:
+        """Reset a counter or one of its windows, often at several nodes at once."""
+        counter = self._random.choice(ERASABLE)
+        at = self._choose_time(counter, age=self._random.choice((0, 0, 1)))
+        for _ in range(self._random.choice((1, 2, 3))):
+            value = self._random.choice((0, 100 * self._random.randint(1, 99)))
+            self._run_at(None, partial(self._reset, counter, at, value))
+
+    def delete(self, counter: str | None = None, node: Node | None = None) -> None:
+        self._run_at(node, partial(self._delete, counter or self._random.choice(ERASABLE)))
+
+    def _reset(self, counter: str, at: int | None, value: int, node: Node) -> None:
+        def record(uuid: str, _is_replay: bool) -> None:
+            window = self._zone.window_at(counter, at or node.now())
+            seen = node.store.vector()
+            self.oracle.resets[counter].append(Reset(Id.parse(uuid), window, value, seen))
+
+        acks = self._choose_acks()
+        query = f"to={value}&acks={acks}" + (f"&at={at}" if at else "")
+        self._check_write(node.handle(f"POST /reset/{counter}?{query}", on_write=record), acks)
+
+    def _delete(self, counter: str, node: Node) -> None:
+        def record(uuid: str, _is_replay: bool) -> None:
+            seen = node.store.vector()
+            self.oracle.resets[counter].append(Reset(Id.parse(uuid), None, 0, seen))
+
+        acks = self._choose_acks()
+        self._check_write(
+            node.handle(f"DELETE /count/{counter}?acks={acks}", on_write=record), acks
+        )
+
+    # Reads.
+
+    def read_fresh(self) -> None:
+        """Start a fresh read, which must include what its peers had applied at that moment."""
+        self._run_at(None, self._read_fresh)
+
+    def _read_fresh(self, node: Node) -> None:
+        vectors = {each.id: each.store.vector() for each in self._network.alive()}
+        expected = {peer.id: vectors.get(peer.id, {}) for peer in node.peers.active()}
+        reply = node.handle("GET /count/a?fresh=true&timeout=30")
         if reply.status == 200:
-            write_id = WriteId.parse(reply.body["id"])
-            self._deletions.append(Deletion(name, write_id, seen=node.store.vector()))
-
-    # The oracle.
+            vector = node.store.vector()
+            for peer in node.peers.active():
+                assert includes(vector, expected.get(peer.id, {})), "a fresh read was stale"
+            assert reply.body["count"] == self.oracle.add_up("a", vector)[0], "a wrong count"
 
     def check(self, node: Node) -> None:
-        """Assert that a node's counts follow from the requests that it has applied."""
-        expected = self._add_up(node.store.vector())
-        current = window_start(SERIES, self._network.true_time())
-        windows = [(name, 0) for name in [*NEVER_DELETED, *SOMETIMES_DELETED] if name != SERIES]
-        windows += [(SERIES, current - age * WINDOW_S) for age in range(KEEP + 1)]
-        for name, start in windows:
-            count = node.count(name, at=start)
-            assert count == expected[name, start], f"{name} is {count}, not {expected[name, start]}"
+        """Assert that a node's counts follow from the writes that it has applied."""
+        vector = node.store.vector()
+        for counter in PLAIN:
+            count = node.count(counter)
+            assert count == self.oracle.add_up(counter, vector)[0], f"a wrong count: {counter}"
+        if node.has_joined():  # or else a read might wait
+            counter = self._random.choice(WINDOWED)
+            self._check_windows(node, counter, self.oracle.add_up(counter, vector))
 
-    def _add_up(self, vector: Vector) -> Counter[tuple[str, int]]:
-        """Return the counts for a version vector, by name and by the start of the window."""
-        deletions = [deletion for deletion in self._deletions if deletion.id.is_in(vector)]
-        counts: Counter[tuple[str, int]] = Counter()
-        for request in self._requests:
-            if not request.is_in(vector):
-                continue
-            erased = {deletion.name for deletion in deletions if request.is_in(deletion.seen)}
-            for name, amount in request.amounts.items():
-                if name not in erased:
-                    counts[name, window_start(name, request.sent_at)] += amount
-        return counts
+    def _check_windows(self, node: Node, counter: str, expected: Counter[int]) -> None:
+        """Read all the windows that a node keeps of a counter, and any one that was written."""
+        reply = node.handle(f"GET /count/{counter}?last=all")
+        if reply.status != 200:
+            assert reply.problem == "time-unknown"
+            return
+        current = self._zone.window_at(counter, node.now())
+        first = current + 1 - len(reply.body["windows"])
+        by_policy = current - self.policies[node][counter]
+        agreed = self._zone.window_at(counter, self._network.true_time()) - self.agreed[counter]
+        assert by_policy <= first <= max(by_policy, agreed), "a window was deleted too soon"
+        if first == current < agreed:
+            return  # see test_a_deleted_window_stays_an_error_when_the_clock_goes_back
 
-    def is_safe_to_restore(self, saved: Vector, running: list[Node]) -> bool:
-        """Return whether the guarantees cover starting a node from a file with this vector.
-
-        They may not if a request exists only in the file. The others may have dropped the record
-        of its retry, or the rows of a deletion that it was concurrent with.
-        """
-        vectors = [node.store.vector() for node in running]
-        for request in self._requests:
-            is_fragile = len(request.ids) > 1 or request.amounts.keys() & set(SOMETIMES_DELETED)
-            for write_id in request.ids:
-                is_only_in_file = write_id.is_in(saved) and not any(map(write_id.is_in, vectors))
-                if is_fragile and is_only_in_file:
-                    return False
-        return True
+        for window, (start, count) in enumerate(reply.body["windows"], first):
+            assert parse_time(start) == self._zone.start_of(counter, window), "a wrong calendar"
+            assert count == expected[window], f"a wrong count: {counter} is {count}"
+        if expected:
+            window = self._random.choice(list(expected))
+            reply = node.handle(f"GET /count/{counter}?at={self._zone.describe(counter, window)}")
+            if window < first:
+                assert reply.status == 400 and reply.problem == "window-expired"
+            else:
+                assert reply.body.get("count") == expected[window], f"a wrong count: {counter}"
 
 
-def window_start(name: str, time: float) -> int:
-    return int(time // WINDOW_S * WINDOW_S) if name == SERIES else 0
+def parse_time(text: str) -> float:
+    """Return the Unix time for one in RFC 3339."""
+    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()

@@ -1,5 +1,7 @@
 """Fixtures for scripted scenarios on the simulated network."""
 
+from dataclasses import replace
+
 import pytest
 
 
@@ -17,6 +19,12 @@ def disks(network):
     """Give the nodes data files, which they save once a second. List this before `trio`."""
     network.has_disks = True
     network.min_pause_s = 1.0
+
+
+@pytest.fixture
+def short_lifetimes(network):
+    """Have keys expire after a minute, and keep one past minute. List this before `trio`."""
+    network.config = replace(network.config, idempotency_window=60, keep=["@1m=1"])
 
 
 @pytest.fixture

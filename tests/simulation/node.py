@@ -9,7 +9,7 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -26,8 +26,10 @@ from counter.config import Config
 from counter.crdt.table import WriteId
 from counter.disk import database
 from counter.errors import PeerError
-from counter.http.exchange import HttpRequest
+from counter.http.exchange import HttpRequest, Response
+from counter.model.retention import Rule, longest_keeps
 from counter.process.threads import Runtime, Threads
+from counter.store.operations import Result
 from tests.helpers import count, new_write
 from tests.simulation.scheduler import Condition, Event, Process, Queue
 
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
     from tests.simulation.network import Network
 
 REQUEST_TIMEOUT_S = 3600.0  # only a request that hangs takes this long
+
+OnWrite = Callable[[str, bool], None]  # takes the id of a write, and whether it is a replay
 
 
 @dataclass(frozen=True)
@@ -49,6 +53,19 @@ class Reply:
     def problem(self) -> str:
         """The last part of an error's type, such as "not-ready"."""
         return self.body["type"].rpartition("/")[2]
+
+
+@dataclass
+class ServerWithoutPort:
+    """Stands in for CounterServer, and keeps the handlers that it is given."""
+
+    config: Config
+    connections: object
+    handle: Callable[[HttpRequest], Response]
+    handle_peer: object
+
+    def serve_forever(self, poll_interval: float) -> None:
+        pass
 
 
 class Node(Process):
@@ -71,10 +88,11 @@ class Node(Process):
         with self._as_current_process():
             self.app = counter_server.build_node(config, self._post, runtime)
             self.store, self.peers, self.id = self.app.store, self.app.peers, self.app.peers.own.id
+            self.store._apply = partial(_apply_and_report, self.store._apply)
             self.handlers = counter_server.internal_routes(self.app)
-            with mock.patch("counter_server.CounterServer") as server_class:
-                server = counter_server.build_server(self.app, mock.Mock(), Tokens(None))
-            *_, self._handle, _handle_peer = server_class.call_args.args
+            with mock.patch("counter_server.CounterServer", ServerWithoutPort):
+                server = counter_server.build_server(self.app, None, Tokens(None))
+            self._handle = server.handle
             self.app.gossip.start(config.port)
             counter_server.start_threads(self.app, server)
 
@@ -117,11 +135,23 @@ class Node(Process):
     # Requests from clients.
 
     def handle(
-        self, request_line: str, body: object = None, key: str = "", sent_at: float = 0
+        self,
+        request_line: str,
+        body: object = None,
+        key: str = "",
+        sent_at: float = 0,
+        *,
+        prefer: str = "",
+        on_write: OnWrite | None = None,
     ) -> Reply:
-        """Serve a request such as "GET /count". This may wait, so only a task can call it."""
+        """Serve a request such as "GET /count". This may wait, so only a task can call it.
+
+        `on_write` is called as soon as the store has taken a write. The response may come much
+        later, or never, and meanwhile the write already counts.
+        """
+        getcurrent().on_write = on_write
         method, target = request_line.split()
-        headers = {"host": "localhost"}
+        headers = {"host": "localhost", "prefer": prefer}
         if key:
             headers |= {"idempotency-key": key, "idempotency-time": f"{sent_at:.3f}"}
         content = b"" if body is None else json.dumps(body).encode()
@@ -174,11 +204,25 @@ class Node(Process):
         self.app.data_file._resources.close()  # as the system does; close() would also save
         return Path(self.config.data)
 
+    def has_trace_of(self, name: str) -> bool:
+        """Return whether a name is anywhere in the table, the data file or that file's log."""
+        files = [Path(self.config.data), Path(f"{self.config.data}-wal")]
+        is_on_disk = any(name.encode() in file.read_bytes() for file in files if file.exists())
+        return is_on_disk or name in repr(self.store.delta({}).rows)
+
     def back_up(self) -> Path:
         """Return a backup of the node's data file, as an operator would make it."""
         path = self.network.new_path()
         database.back_up(self.config.data, str(path))
         return path
+
+
+def _apply_and_report(apply: Callable[..., Result], *arguments: object) -> Result:
+    """Carry out a write, and tell the task that has asked for it; see Node.handle()."""
+    result = apply(*arguments)
+    if on_write := getattr(getcurrent(), "on_write", None):
+        on_write(str(result.id), result.is_replay)
+    return result
 
 
 class VirtualThreads(Threads):
@@ -223,6 +267,12 @@ def isolated_from_the_system(network: "Network") -> Iterator[None]:
         "counter.process.threads.POLL_S": max(0.1, network.min_pause_s / 20),
         "counter.disk.datafile.threading": virtual_threading,
         "counter.disk.datafile.time": virtual_time,
+        # A simulated crash does not lose what the system has yet to write.
+        "counter.disk.database.SETTINGS": f"{database.SETTINGS} PRAGMA synchronous = OFF;",
+        "os.fsync": lambda _descriptor: None,
+        # Upkeep calls these pure functions again and again with the same arguments.
+        "counter.model.retention.Rule.parse": cache(Rule.parse),
+        "counter.store.garbage.longest_keeps": cache(longest_keeps),
         "counter.process.system.resolve": network.resolve,
         "counter.process.system.local_host_towards": lambda _: current_node().address.split(":")[0],
         "secrets.token_hex": lambda size: network.rng.randbytes(size).hex(),

@@ -1,0 +1,154 @@
+"""What a node should count, worked out by brute force. This imports nothing from the server.
+
+The oracle remembers every write that any node has made. Given the writes that a node has applied:
+
+    1. If several nodes have counted one entry of a request, only the last of those copies counts.
+    2. A reset or a deletion erases the writes that its node had applied, and no others.
+    3. Of the values that concurrent resets have set, just one counts.
+
+It knows no rows, and never expires or collects anything. tests/crdt/oracle.py does the same for
+stores without a network.
+"""
+
+import time
+from collections import Counter, defaultdict
+from typing import NamedTuple
+
+HOUR_S = 3600
+DAY_S = 86_400
+WINDOW_S = 30
+
+Vector = dict[str, int]
+
+
+class Id(NamedTuple):
+    """The id of a write. A later write has a greater one."""
+
+    seq: int
+    replica: str
+
+    @classmethod
+    def parse(cls, uuid: str) -> "Id":
+        """Parse the id in a response. No schedule has enough writes to need the fourth group."""
+        replica, _variant, seq = uuid.rsplit("-", 2)
+        return cls(int(seq, 16), replica)
+
+    def is_in(self, vector: Vector) -> bool:
+        return self.seq <= vector.get(self.replica, 0)
+
+
+def includes(vector: Vector, other: Vector) -> bool:
+    """Return whether a node with `vector` has every write that a node with `other` has."""
+    return all(Id(seq, replica).is_in(vector) for replica, seq in other.items())
+
+
+class Zone(NamedTuple):
+    """A time zone around the Unix time at which its offset from UTC changes."""
+
+    name: str
+    changes_at: int
+    hours_before: int
+    hours_after: int
+
+    def window_at(self, counter: str, moment: float) -> int:
+        """Return the number of the window that contains a Unix time."""
+        if counter.endswith("@1d"):
+            hours = self.hours_before if moment < self.changes_at else self.hours_after
+            return int(moment + hours * HOUR_S) // DAY_S
+        return int(moment) // WINDOW_S if "@" in counter else 0
+
+    def start_of(self, counter: str, window: int) -> int:
+        """Return the Unix time at which a window starts. A day may have two midnights, or none."""
+        if not counter.endswith("@1d"):
+            return window * WINDOW_S
+        midnights = [window * DAY_S - h * HOUR_S for h in (self.hours_before, self.hours_after)]
+        return min(each for each in midnights if self.window_at(counter, each) == window)
+
+    def describe(self, counter: str, window: int) -> str:
+        """Return the `at` that selects a window: its local date, or else its start."""
+        if counter.endswith("@1d"):
+            return time.strftime("%Y-%m-%d", time.gmtime(window * DAY_S))
+        return str(self.start_of(counter, window))
+
+
+# These changes are in the past, so no new tz database will move them.
+ZONES = [
+    Zone("UTC", 1_711_843_200, 0, 0),  # only the midnight before 31 March 2024
+    Zone("Europe/Berlin", 1_711_846_800, 1, 2),  # 31 March 2024, from 02:00 to 03:00
+    Zone("Europe/Berlin", 1_729_990_800, 2, 1),  # 27 October 2024, from 03:00 to 02:00
+    Zone("America/Havana", 1_710_046_800, -5, -4),  # 10 March 2024, from 00:00 to 01:00
+    Zone("America/Havana", 1_730_610_000, -4, -5),  # 3 November 2024, from 01:00 to 00:00
+    Zone("America/Santiago", 1_712_458_800, -3, -4),  # 6 April 2024, from 24:00 to 23:00
+]
+
+
+class Increment(NamedTuple):
+    """What one node has counted for one entry of a request."""
+
+    id: Id
+    window: int
+    amount: int
+
+
+class Reset(NamedTuple):
+    """A reset to `value`, with the vector that its node had. A deletion has no `window`."""
+
+    id: Id
+    window: int | None
+    value: int
+    seen: Vector
+
+
+class Oracle:
+    """Every write so far, by counter.
+
+    Attributes:
+        copies: For each entry of a request, the increments that the nodes have made of it.
+        resets: The resets and deletions.
+    """
+
+    def __init__(self) -> None:
+        self.copies: dict[str, dict[object, list[Increment]]] = defaultdict(
+            lambda: defaultdict(list)
+        )
+        self.resets: dict[str, list[Reset]] = defaultdict(list)
+
+    def add_up(self, counter: str, vector: Vector) -> Counter[int]:
+        """Return a counter's count in each window, for a node with this version vector."""
+        resets = [reset for reset in self.resets[counter] if reset.id.is_in(vector)]
+
+        def is_erased(write: Increment | Reset) -> bool:
+            for reset in reversed(resets):
+                is_in_scope = reset.window in (write.window, None)
+                if is_in_scope and reset is not write and write.id.is_in(reset.seen):
+                    return True
+            return False
+
+        counts: Counter[int] = Counter()
+        # Of concurrent values, that of the greatest replica is assigned last.
+        for reset in sorted(resets, key=lambda reset: reset.id.replica):
+            if reset.value and not is_erased(reset):
+                counts[reset.window] = reset.value
+        for copies in self.copies[counter].values():
+            if applied := [copy for copy in copies if copy.id.is_in(vector)]:
+                last = max(applied)
+                if not is_erased(last):
+                    counts[last.window] += last.amount
+        return counts
+
+    def is_safe_to_restore(self, saved: Vector, running: list[Vector]) -> bool:
+        """Return whether the guarantees cover starting a node from a file with this vector.
+
+        They may not if an increment exists only in the file. The others may have dropped the record
+        of its retry, or the rows of a reset that it was concurrent with.
+        """
+
+        def is_only_in_file(copy: Increment) -> bool:
+            return copy.id.is_in(saved) and not any(map(copy.id.is_in, running))
+
+        for counter, entries in self.copies.items():
+            for copies in entries.values():
+                is_fragile = len(copies) > 1 or self.resets[counter]
+                if is_fragile and any(map(is_only_in_file, copies)):
+                    return False
+        return True
