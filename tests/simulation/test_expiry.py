@@ -7,13 +7,10 @@ import pytest
 from counter.cluster.membership import RESTART_S
 from tests.simulation.network import EPOCH_S
 
-TTL_S = 60
+TTL_S = 60  # as in short_lifetimes
 FREED_WITHIN_S = 90  # after something has expired, on a healthy cluster
 
-
-@pytest.fixture(autouse=True)
-def short_lifetimes(network):
-    network.config = replace(network.config, idempotency_window=TTL_S, keep=["@1m=1"])
+pytestmark = pytest.mark.usefixtures("short_lifetimes")
 
 
 def count_keys(network):
@@ -251,3 +248,36 @@ def test_windows_expire_while_a_member_is_dead(network, trio):
     network.kill("h3:1")
     network.run(2 * 60 + FREED_WITHIN_S)
     assert trio[0].count("visits@1m", EPOCH_S) == 0
+
+
+def test_a_node_with_a_short_keep_deletes_nothing_before_it_has_joined(network, disks):
+    long = network.start("h1:1", keep=LONG_KEEP)
+    long.increment("visits@1m", 7)
+    network.run(10 * 60)
+    long.request("POST /increment?durable=true")  # which saves the time too
+    short = network.start("h2:1", ["h1:1"], file=long.back_up())
+    network.run(FREED_WITHIN_S)
+    assert short.count("visits@1m", EPOCH_S) == 7
+
+
+# A new node whose clock is a little behind
+
+
+def start_node_that_is_behind(network):
+    network.clock_errors["h2:1"] = -25
+    node = network.start("h2:1", ["h1:1"])
+    network.wait_until(network.is_healthy)
+    return node
+
+
+def test_a_window_outlasts_the_skew_of_a_new_node(network):
+    network.start("h1:1").increment("visits@1m", 7)
+    network.run(2 * 60 + 10)
+    assert read_first_minute(start_node_that_is_behind(network)) == 7
+
+
+def test_a_key_outlasts_the_skew_of_a_new_node(network):
+    network.start("h1:1").request("POST /increment", key="order-1")
+    network.run(TTL_S + 10)
+    retry = start_node_that_is_behind(network).request("POST /increment", key="order-1")
+    assert retry.body["count"] == 1

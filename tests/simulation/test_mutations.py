@@ -1,0 +1,210 @@
+"""The simulation notices when the server breaks one of its rules; see docs/invariants.md.
+
+Each mutation is a function, a piece of its source, what to put there instead, and what catches it.
+"""
+
+import inspect
+import re
+from functools import partial
+
+import pytest
+
+from counter.cluster.lifecycle import Lifecycle
+from counter.cluster.upkeep import GuardedClock, Upkeep, key_expiry_time
+from counter.crdt.idempotency import IdempotencyRecords
+from counter.crdt.resets import Corrections
+from counter.crdt.table import Table
+from counter.disk.datafile import DataFile
+from counter.model.calendars import Calendar
+from counter.store.garbage import GarbageCollector
+from peers import PeerTable
+from replication import Replicator
+from tests.mutations import mutate
+from tests.simulation import test_expiry as expiry
+from tests.simulation import test_resets as resets
+from tests.simulation import test_wrong_clocks as clocks
+from tests.simulation.schedule import run_schedule
+
+pytestmark = pytest.mark.heavy
+
+# A change to the server may give a seed another schedule, so the next ones get a chance too.
+SEEDS_TO_TRY = 50
+
+# These are caught by a random schedule: its seed, and the start of the failure's message.
+CAUGHT_BY_SCHEDULES = {
+    "table 1: a data file makes an owner": (
+        (DataFile.__init__, "store.merge(", "store.ownership._spares += meta.vector; store.merge("),
+        (0, "a replica has two writers"),
+    ),
+    "table 2: a delta is split": (
+        (Table.delta, "self.rows_since(since)", "self.rows_since(since)[-20:]"),
+        (0, "a wrong count"),
+    ),
+    "table 5: the whole table is never sent": (
+        (Table.delta, "covers(since, self.purged)", "True"),
+        (6, "a wrong count|a deleted name"),
+    ),
+    "table 6: the copy that arrived second is undone": (
+        (
+            IdempotencyRecords.counted_twice,
+            "sorted(self._rows_for(digest))",
+            "sorted(self._rows_for(digest), key=lambda row: row in merged, reverse=True)",
+        ),
+        (0, "a wrong count"),
+    ),
+    "table 7: expiry leaves no cutoff": (
+        (GarbageCollector._expire, "self._cutoffs.advance(", "("),
+        (1, "a wrong count"),
+    ),
+    "cluster 1: a node expires windows by its own policy": (
+        (Upkeep.expire, "map(Policy.parse, rules)", "[Policy.parse(self.config.keep)]"),
+        (0, "a window was deleted too soon"),
+    ),
+    "cluster 2: a node is ready without the counts": (
+        (Lifecycle._find_obstacle, "self.peers.has_full_copy", "True"),
+        (1, "a node is ready without the counts"),
+    ),
+    "cluster 3: a node raises the beats of others": (
+        (PeerTable.members, "_replace(", "_replace(beat=peer.member.beat + 1, "),
+        (0, "a third node raised a beat"),
+    ),
+    "any peer counts as an ack": (
+        (Replicator.wait_for_acks, "write_id.is_in(peer.vector)", "True"),
+        (0, "fewer nodes have a write"),
+    ),
+    "a fresh read does not wait": (
+        (Replicator.pull_from, "peer.pulled_at <= asked_at", "False"),
+        (0, "a fresh read was stale"),
+    ),
+    "every concurrent reset counts": (
+        (Corrections.remainder, "if is_winner", "if True"),
+        (0, "a wrong count"),
+    ),
+    "a retry undoes entries that it has skipped": (
+        (
+            IdempotencyRecords.counted_twice,
+            "lost.additions_repeated_by(won)",
+            "lost.list_additions()",
+        ),
+        (2, "a wrong count"),
+    ),
+    "a data file is never vacuumed": (
+        (DataFile._try_to_save, "self._vacuum(self._db)", "pass"),
+        (0, "a deleted name"),
+    ),
+    "a zone always has its winter time": (
+        (Calendar._window_at, "self.zone)", "timezone(self.zone.utcoffset(datetime(2024, 1, 1))))"),
+        (2, "a wrong count|a wrong calendar"),
+    ),
+}
+
+# These take a rare order of events, or hours, and so are caught by a scripted scenario.
+CAUGHT_BY_SCENARIOS = {
+    "table 3: a write is applied again": (
+        (Table.merge, "row.is_in(self.vector)", "False"),
+        resets.test_a_delayed_message_does_not_bring_back_a_deleted_counter,
+    ),
+    "table 4: resets share a slot": (
+        (Corrections.set_value, "replica, seq=self._table.next_seq", "'', seq=0"),
+        resets.test_a_deletion_leaves_the_value_of_a_concurrent_reset,
+    ),
+    "a node adds to a closed shard": (
+        (Corrections.is_open, "shard not in self._baselines", "True"),
+        resets.test_resetting_each_window_in_turn_leaves_no_rows,
+    ),
+    "a stray node's cutoffs are accepted": (
+        (GarbageCollector.check_cutoffs, "if counter:", "if False:"),
+        partial(
+            expiry.test_a_stray_node_cannot_make_the_others_hide_or_delete_windows, is_a_copy=False
+        ),
+    ),
+    # Idempotency records
+    "records expire before the members have synced": (
+        (key_expiry_time, "clocks + synced_until", "clocks"),
+        expiry.test_a_retry_across_a_partition_counts_once_although_its_key_has_expired,
+    ),
+    "records expire without a grace period": (
+        (key_expiry_time, "min(EXPIRY_GRACE_S, ttl_s)", "0"),
+        expiry.test_a_key_outlasts_the_skew_of_a_new_node,
+    ),
+    "a full node waits for the slowest clock": (
+        (Upkeep.expire, "statistics.median_low(clocks)", "min(clocks)"),
+        expiry.test_keys_stay_within_the_limit_although_one_clock_is_a_day_behind,
+    ),
+    # Windows
+    "windows expire before the node has joined": (
+        (Upkeep.run, "self.peers.has_joined", "True"),
+        expiry.test_a_node_with_a_short_keep_deletes_nothing_before_it_has_joined,
+    ),
+    "windows expire without a grace period": (
+        (Upkeep.expire, "- EXPIRY_GRACE_S", ""),
+        expiry.test_a_window_outlasts_the_skew_of_a_new_node,
+    ),
+    "the policy of a restarting member is ignored": (
+        (Upkeep.expire, "members + restarting", "members"),
+        expiry.test_a_short_keep_deletes_nothing_while_the_other_node_restarts,
+    ),
+    "the clock of a restarting member is ignored": (
+        (Upkeep.expire, "self.peers.read_clocks(restarting)", "[]"),
+        clocks.test_a_fast_clock_expires_nothing_while_the_other_node_restarts,
+    ),
+    "the fastest clock decides": (
+        (Upkeep.expire, "earliest = min(", "earliest = max("),
+        partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
+    ),
+    "a minority of the clocks is enough": (
+        (Upkeep.expire, "len(clocks) > (1 + len(members)) / 2", "True"),
+        clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
+    ),
+    "a jump of the clock is believed at once": (
+        (GuardedClock.read, "is_plausible or has_lasted", "True"),
+        clocks.test_windows_that_the_clock_jumped_over_are_held_for_an_hour,
+    ),
+    "a jump of the clock is never believed": (
+        (GuardedClock.read, "is_plausible or has_lasted", "is_plausible"),
+        clocks.test_windows_that_the_clock_jumped_over_are_held_for_an_hour,
+    ),
+    "a restart ends the guard against jumps": (
+        (GuardedClock.resume_from, "min(self.time, saved_at)", "self.time"),
+        clocks.test_a_node_that_starts_alone_with_a_fast_clock_keeps_its_windows,
+    ),
+    # Deleted counters
+    "garbage is collected while a member is missing": (
+        (Upkeep.collect_garbage, "return\n", "return self.store.collector.collect(vector)\n"),
+        expiry.test_a_deletion_during_a_partition_erases_only_what_its_node_had_seen,
+    ),
+    "garbage is collected although a pull was late": (
+        (Upkeep.collect_garbage, "not late and", ""),
+        resets.test_garbage_waits_for_what_a_peer_counted_before_it_had_the_deletion,
+    ),
+    "garbage is collected although a member has just left": (
+        (Upkeep.collect_garbage, "and is_same_membership", ""),
+        resets.test_garbage_waits_for_the_rows_of_a_peer_that_leaves_meanwhile,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CAUGHT_BY_SCHEDULES)
+def test_a_random_schedule_notices_a_broken_rule(name, monkeypatch):
+    mutation, (first_seed, message) = CAUGHT_BY_SCHEDULES[name]
+    mutate(monkeypatch, *mutation)
+    for seed in range(first_seed, first_seed + SEEDS_TO_TRY):
+        try:
+            run_schedule(seed)
+        except AssertionError as error:
+            if re.match(message, str(error)):
+                return
+    pytest.fail("no schedule has noticed")
+
+
+@pytest.mark.parametrize("name", CAUGHT_BY_SCENARIOS)
+def test_a_scenario_notices_a_broken_rule(name, monkeypatch, request):
+    mutation, scenario = CAUGHT_BY_SCENARIOS[name]
+    if inspect.getmodule(getattr(scenario, "func", scenario)) is expiry:
+        request.getfixturevalue("short_lifetimes")
+    parameters = inspect.signature(scenario).parameters.values()
+    names = [each.name for each in parameters if each.default is each.empty]
+    fixtures = {name: request.getfixturevalue(name) for name in names}
+    mutate(monkeypatch, *mutation)
+    with pytest.raises(AssertionError):
+        scenario(**fixtures)

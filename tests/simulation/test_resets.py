@@ -1,0 +1,105 @@
+"""Resets and deletions that race increments, each other and garbage collection."""
+
+from counter.cluster.rpc import SYNC
+from counter.cluster.upkeep import UPKEEP_INTERVAL_S
+from counter.errors import PeerError
+from tests.helpers import send
+from tests.simulation.network import EPOCH_S
+
+
+def intercept_syncs(nodes):
+    """Return a set to which to add (sender, receiver) nodes, to make only their syncs fail."""
+    failing = set()
+    for node in nodes:
+
+        def handle_sync(request, node=node, handle=node.handlers[SYNC]):
+            if (node.network.processes[request.sender.id], node) in failing:
+                raise PeerError("timed out")
+            return handle(request)
+
+        node.handlers[SYNC] = handle_sync
+    return failing
+
+
+def both_ways(one, other):
+    return {(one, other), (other, one)}
+
+
+def count_when_healthy(network):
+    network.wait_until(network.is_healthy, timeout_s=30)
+    return {node.count() for node in network.alive()}
+
+
+def wait_until_all_rows_are_gone(network):
+    nodes = network.alive()
+    network.wait_until(lambda: not any(node.store.delta({}).rows for node in nodes), 60, step_s=1)
+
+
+def test_a_deletion_leaves_the_value_of_a_concurrent_reset(network, trio):
+    network.encoded_fraction = 0  # so that a mutation shows in the counts, and not in the format
+    network.partition(["h1:1"])
+    trio[0].request("POST /reset/a?to=100")
+    for request in "POST /increment/b", "POST /reset/a?to=200", "DELETE /count/a":
+        trio[1].request(request)
+    network.heal()
+    assert count_when_healthy(network) == {100}
+
+
+def test_a_delayed_message_does_not_bring_back_a_deleted_counter(network, trio):
+    sender, receiver, _ = trio
+    sender.increment()
+    delayed = sender.app.replicator.new_message(receiver=receiver.id, since={})
+    sender.request("DELETE /count/a")
+    wait_until_all_rows_are_gone(network)
+    receiver.handle_peer(SYNC, delayed)
+    assert receiver.count() == 0
+
+
+def test_resetting_each_window_in_turn_leaves_no_rows(network, trio):
+    """If the last increment went into the first shard, its first window would come back as a 0."""
+    node, first, second = trio[0], f"at={EPOCH_S:.0f}", f"at={EPOCH_S + 60:.0f}"
+    network.run(60)
+    node.request(f"POST /increment/visits@1m?{first}")
+    node.request(f"POST /increment/visits@1m?{second}")
+    node.request(f"POST /reset/visits@1m?{first}")
+    node.request(f"POST /increment/visits@1m?{second}")
+    node.request(f"POST /reset/visits@1m?{second}")
+    wait_until_all_rows_are_gone(network)
+
+
+def test_garbage_waits_for_what_a_peer_counted_before_it_had_the_deletion(network):
+    writer, collector = network.start("h1:1"), network.start("h2:1", ["h1:1"])
+    writer.increment(amount=5)
+    network.wait_until(network.is_healthy)
+    handlers = {node: node.handlers[SYNC] for node in (writer, collector)}
+
+    def fail(_request):
+        raise PeerError("timed out")
+
+    # The writer receives the collector's rows, but none of its own get through.
+    writer.handlers[SYNC] = lambda request: fail(handlers[writer](request))
+    collector.handlers[SYNC] = fail
+    writer.increment(amount=2)
+    collector.request("DELETE /count/a")
+    network.run(4 * UPKEEP_INTERVAL_S)
+    for node, handler in handlers.items():
+        node.handlers[SYNC] = handler
+    assert count_when_healthy(network) == {2}
+
+
+def test_garbage_waits_for_the_rows_of_a_peer_that_leaves_meanwhile(network):
+    nodes = [network.start(f"h{number}:1", ["h1:1"], drain_timeout=1) for number in (1, 2, 3)]
+    writer, collector, successor = nodes
+    failing_syncs = intercept_syncs(nodes)
+    writer.increment(amount=5)
+    network.run(3)
+    failing_syncs |= both_ways(writer, collector) | both_ways(writer, successor)
+    writer.increment(amount=2)
+    collector.request("DELETE /count/a")
+    network.run_until(UPKEEP_INTERVAL_S + 0.5)  # the collector now waits only for the writer
+    failing_syncs |= both_ways(collector, successor)
+    send(writer.store, successor.store)
+    network.shut_down(writer.address)
+    network.run(UPKEEP_INTERVAL_S)
+    failing_syncs.clear()
+    assert count_when_healthy(network) == {2}
