@@ -216,8 +216,8 @@ class Clients:
             value = self._random.choice((0, 100 * self._random.randint(1, 99)))
             self._run_at(None, partial(self._reset, counter, at, value))
 
-    def delete(self, counter: str | None = None, node: Node | None = None) -> None:
-        self._run_at(node, partial(self._delete, counter or self._random.choice(ERASABLE)))
+    def delete(self, counter: str | None = None) -> None:
+        self._run_at(None, partial(self._delete, counter or self._random.choice(ERASABLE)))
 
     def _reset(self, counter: str, at: int | None, value: int, node: Node) -> None:
         def record(uuid: str, _is_replay: bool) -> None:

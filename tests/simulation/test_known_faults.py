@@ -1,6 +1,6 @@
-"""Faults that random schedules have found, and that the server still has.
+"""Faults that the server still has, each reduced to a scenario.
 
-The schedules steer around each, in a place that names its test. Remove both along with the fault.
+Where the schedules steer around one, a comment names its test. Remove that along with the fault.
 """
 
 import pytest
