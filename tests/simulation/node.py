@@ -225,6 +225,17 @@ def _apply_and_report(apply: Callable[..., Result], *arguments: object) -> Resul
     return result
 
 
+class SortedSet(set):
+    """A set whose order does not depend on the hash seed."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(sorted(super().__iter__(), key=repr))
+
+    def pop(self) -> Any:
+        self.remove(first := next(iter(self)))
+        return first
+
+
 class VirtualThreads(Threads):
     """Runs a node's threads as tasks of its simulated process."""
 
@@ -276,6 +287,9 @@ def isolated_from_the_system(network: "Network") -> Iterator[None]:
         "counter.process.system.resolve": network.resolve,
         "counter.process.system.local_host_towards": lambda _: current_node().address.split(":")[0],
         "secrets.token_hex": lambda size: network.rng.randbytes(size).hex(),
+        # The order of these sets numbers the tombstones, and so decides what later syncs carry.
+        "counter.crdt.resets.set": SortedSet,
+        "counter.crdt.counts.set": SortedSet,
         # Workers log exceptions and carry on, but here an exception should fail the test.
         "counter.process.threads.log.exception": reraise,
         "counter.errors.os": SimpleNamespace(_exit=crash),

@@ -157,11 +157,11 @@ CAUGHT_BY_SCENARIOS = {
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a jump of the clock is believed at once": (
-        (GuardedClock.read, "is_plausible or has_lasted", "True"),
+        (GuardedClock.read, "if is_plausible", "if True"),
         clocks.test_windows_that_the_clock_jumped_over_are_held_for_an_hour,
     ),
     "a jump of the clock is never believed": (
-        (GuardedClock.read, "is_plausible or has_lasted", "is_plausible"),
+        (GuardedClock.read, "now - self._jumped_at >= JUMP_GUARD_S", "False"),
         clocks.test_windows_that_the_clock_jumped_over_are_held_for_an_hour,
     ),
     "a restart ends the guard against jumps": (
