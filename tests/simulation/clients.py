@@ -33,7 +33,6 @@ WINDOWED = [counter for counter in COUNTERS if "@" in counter]
 # How many past windows a node keeps of each counter.
 Policy = dict[str, int]
 POLICIES = [dict(zip(WINDOWED, keeps, strict=True)) for keeps in [(1, 2, 1), (2, 9, 1), (9, 4, 3)]]
-LONGEST_POLICY = {counter: max(policy[counter] for policy in POLICIES) for counter in WINDOWED}
 
 # Why a node may turn down a valid request. All but the first three take a wrong clock.
 PROBLEMS = {
@@ -118,10 +117,6 @@ class Clients:
         """Send a batch without a key."""
         self._run_at(node, partial(self._deliver, self._new_batch(key="")))
 
-    def send_one(self, counter: str) -> None:
-        batch = Batch([Entry(counter, None, 1)], self._network.true_time(), "", is_lenient=False)
-        self._run_at(None, partial(self._deliver, batch))
-
     def send_keyed(self) -> None:
         """Send a batch with a key, and sometimes a retry that races it."""
         batch = self._new_batch(key=f"key-{len(self._batches)}")
@@ -155,8 +150,6 @@ class Clients:
         return min(now, self._random.choice((start, end - 1)))
 
     def _deliver(self, batch: Batch, node: Node) -> None:
-        if batch.ids and self._has_synced_in_the_future():
-            return  # see test_a_retry_across_a_partition_counts_once_although_a_clock_was_fast
         copies: dict[int, Increment] = {}  # by entry number
 
         def record(uuid: str, is_replay: bool) -> None:
@@ -186,11 +179,6 @@ class Clients:
         for rejection in reply.body.get("rejected", []) if copies else []:
             number = rejection["entry"]
             self.oracle.copies[batch.entries[number].counter][batch, number].remove(copies[number])
-
-    def _has_synced_in_the_future(self) -> bool:
-        future = self._network.true_time() + KEY_TTL_S / 2
-        peers = [peer for node in self._network.alive() for peer in node.peers.known()]
-        return any(peer.has_synced and peer.synced_until > future for peer in peers)
 
     def _choose_acks(self) -> int:
         return self._random.choice((1, 1, 1, 1, 2, 3))

@@ -53,7 +53,7 @@ CAUGHT_BY_SCHEDULES = {
         (0, "a wrong count"),
     ),
     "table 7: expiry leaves no cutoff": (
-        (GarbageCollector._expire, "self._cutoffs.advance(", "("),
+        (GarbageCollector._expire, "self._cutoffs.advance(", "0 and self._cutoffs.advance("),
         (1, "a wrong count"),
     ),
     "cluster 1: a node expires windows by its own policy": (
@@ -113,7 +113,7 @@ CAUGHT_BY_SCENARIOS = {
         resets.test_resetting_each_window_in_turn_leaves_no_rows,
     ),
     "a stray node's cutoffs are accepted": (
-        (GarbageCollector.check_cutoffs, "if counter:", "if False:"),
+        (GarbageCollector.check_cutoffs, "if self._would_hide(", "if 0 and self._would_hide("),
         partial(
             expiry.test_a_stray_node_cannot_make_the_others_hide_or_delete_windows, is_a_copy=False
         ),
