@@ -219,7 +219,7 @@ def new_store_with_every_kind_of_row():
     reset(store, "a", 3)
     reset(store, "a", 4)  # leaves a tombstone
     add(store, "old@1s", now=NOW - HOUR)
-    store.collector.expire_windows(frozenset([Policy(())]), NOW)
+    store.collector.expire_windows(frozenset([Policy(())]), NOW, NOW)
     store.ownership.close(ID)
     return store
 

@@ -113,7 +113,8 @@ class Upkeep:
         if len(clocks) > (1 + len(members)) / 2 and not self.peers.own.has_silent_seeds:
             earliest = min(clocks + self.peers.read_clocks(restarting)) - EXPIRY_GRACE_S
             rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
-            self.store.collector.expire_windows(frozenset(map(Policy.parse, rules)), earliest)
+            policies = frozenset(map(Policy.parse, rules))
+            self.store.collector.expire_windows(policies, earliest, latest=max(clocks))
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""

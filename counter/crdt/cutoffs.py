@@ -33,7 +33,7 @@ class Cutoffs:
             return range(1)
         current = self._calendar.window_at(width, now)
         first = max(current - self._policy.keep(counter, width), self.under(counter).get(width, 0))
-        return range(min(first, current), current + 1)  # a wrong clock must not block all writes
+        return range(first, current + 1)  # which is empty if this node's clock has gone back
 
     def under(self, prefix: str) -> dict[Width, int]:
         """Return, by width, the first window that no counter with this prefix can have lost."""

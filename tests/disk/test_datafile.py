@@ -48,7 +48,7 @@ def close_and_compare(path, store, file):
 
 def expire(store):
     store.collector.expire_keys(AFTER_EXPIRY)
-    store.collector.expire_windows(frozenset([Policy.parse([])]), AFTER_EXPIRY)
+    store.collector.expire_windows(frozenset([Policy.parse([])]), AFTER_EXPIRY, AFTER_EXPIRY)
 
 
 def is_on_disk(text, path):

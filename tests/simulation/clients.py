@@ -256,16 +256,15 @@ class Clients:
     def _check_windows(self, node: Node, counter: str, expected: Counter[int]) -> None:
         """Read all the windows that a node keeps of a counter, and any one that was written."""
         reply = node.handle(f"GET /count/{counter}?last=all")
-        if reply.status != 200:
-            assert reply.problem == "time-unknown"
-            return
         current = self._zone.window_at(counter, node.now())
+        agreed = self._zone.window_at(counter, self._network.true_time()) - self.agreed[counter]
+        if reply.status != 200:
+            is_behind = reply.problem == "window-expired" and current < agreed
+            assert is_behind or reply.problem == "time-unknown", "a window was deleted too soon"
+            return
         first = current + 1 - len(reply.body["windows"])
         by_policy = current - self.policies[node][counter]
-        agreed = self._zone.window_at(counter, self._network.true_time()) - self.agreed[counter]
         assert by_policy <= first <= max(by_policy, agreed), "a window was deleted too soon"
-        if first == current < agreed:
-            return  # see test_a_deleted_window_stays_an_error_when_the_clock_goes_back
 
         for window, (start, count) in enumerate(reply.body["windows"], first):
             assert parse_time(start) == self._zone.start_of(counter, window), "a wrong calendar"

@@ -24,7 +24,7 @@ from tests.helpers import (
 
 def expire(store, now, *policies):
     policies = frozenset(Policy.parse(rules) for rules in policies or [[]])
-    store.collector.expire_windows(policies, now)
+    store.collector.expire_windows(policies, now, now)
 
 
 def find_text(root):
@@ -98,7 +98,8 @@ def test_a_cutoff_in_the_future_leaves_the_current_window_usable():
     store = new_store()
     add(store, "v@1s", now=NOW + DAY_S)
     expire(store, NOW + DAY_S + 20)
-    add(store, "v@1s", at=NOW)
+    add(store, "v@1s")
+    expire(store, NOW)
     assert store.snapshots.take("v@1s", NOW).current_count == 1
 
 

@@ -59,8 +59,7 @@ def sum_counts(reader: Reader, request: Request) -> Response:
     totals = [total for _, total in selection.totals()]
     fields: dict[str, object] = {"total": sum(totals), "counters": len(totals), "windows": []}
     if width is not PLAIN:
-        current_window = snapshots[0].kept[-1:]
-        windows = selection.windows or current_window
+        windows = selection.windows or snapshots[0].current
         counts = sum_by_window(snapshots, windows)
         fields |= describe_period(counts, reader.calendar, width, windows)
     return json_response(fields | selection.completeness)
@@ -141,5 +140,5 @@ def _group(
 
 
 def _describe_group(snapshots: list[Snapshot]) -> dict[str, object]:
-    past_windows = min(len(snapshot.kept) - 1 for snapshot in snapshots)
+    past_windows = min(len(snapshot.kept[1:]) for snapshot in snapshots)
     return {"window": snapshots[0].width.text, "counters": len(snapshots), "keep": past_windows}

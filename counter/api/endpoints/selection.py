@@ -91,9 +91,7 @@ def _kept_by_all(
     if not firsts:
         firsts = [snapshots.kept(prefix, width, now).start for prefix in prefixes]
     firsts += [snapshots.cutoffs_under(prefix).get(width, 0) for prefix in prefixes]
-    current = reader.calendar.window_at(width, now)
-    first = max(firsts, default=0)
-    return range(min(first, current), current + 1)
+    return range(max(firsts, default=0), reader.calendar.window_at(width, now) + 1)
 
 
 def _require_nothing_lost(
