@@ -84,7 +84,7 @@ class Lifecycle:
         """Return why this node may still lack counts. The first line that applies decides.
 
         What it has seen                                 It waits
-        all the counts of a peer that lacks none         no longer
+        all the counts of a fully caught-up peer         no longer
         a peer with counts that it has yet to fetch      for as long as that takes
         a seed with another secret or other settings     until that changes
         nothing from a peer, a seed or a peer's seed     until --join-timeout
@@ -94,8 +94,8 @@ class Lifecycle:
         peers = self.peers.known()
         if self.peers.has_full_copy:
             return None
-        # A peer that is itself still joining may have counts too, from its data file.
         complete = [peer for peer in peers if peer.has_joined and not peer.member.has_silent_seeds]
+        # A peer that is itself still joining may have counts too, from its data file.
         sources = complete + [peer for peer in peers if not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
             return CATCHING_UP

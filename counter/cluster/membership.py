@@ -80,7 +80,7 @@ class Peer:
         return self.synced_until is not None
 
     def was_alive_since(self, moment: float) -> bool:
-        """Return whether it has run since a monotonic time. Its acks outlive a crash."""
+        """Return whether it has run since a monotonic time. If not, it may have crashed."""
         return self.pulled_at > moment or self.heard_at >= moment
 
 
@@ -123,7 +123,10 @@ class PeerView:
         return [peer for peer in self._peers.values() if peer.is_reachable]
 
     def restarting(self) -> list[Peer]:
-        """Return the peers that have left lately, or all if we are alone, unless replaced."""
+        """Return the peers that have left within the hour, and whose address nobody has taken.
+
+        If no other peer remains, this includes those that left earlier.
+        """
         taken = {self.own.address, *(peer.address for peer in self.known())}
         absent = [peer for peer in self._peers.values() if peer.address not in taken]
         return [peer for peer in absent if self.silent_s(peer) < RESTART_S or not self.known()]

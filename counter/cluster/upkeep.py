@@ -7,8 +7,8 @@
     Deleted counters   when every member has the deletion, and has synced since
 
 A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. A node
-that has reached none of its cluster waits for its seeds. But a node that is full of records drops
-the expired ones, and so a retry that an absent member has also counted may count twice.
+that has reached none of its cluster waits for its seeds. But a node without room for a key drops
+expired records at once, and so a retry that an absent member has also counted may count twice.
 """
 
 import logging
@@ -33,7 +33,7 @@ JUMP_GUARD_S = 3600.0
 PULL_TIMEOUT_S = 5.0
 
 
-def key_expiry_time(clocks: list[float], members: list[Peer], ttl_s: float) -> float:
+def key_expiry_time(clocks: list[float], members: list[Peer], default_ttl_s: float) -> float:
     """Return the time before which expired records can go, given the members' clocks.
 
     A peer's time stops where we last had all of its rows. If it is 12:00 here, B's clock says
@@ -41,7 +41,7 @@ def key_expiry_time(clocks: list[float], members: list[Peer], ttl_s: float) -> f
     nodes that have counted the same request keep their records until they have met.
     """
     synced_until = [peer.synced_until or -math.inf for peer in members]
-    return min(clocks + synced_until) - min(EXPIRY_GRACE_S, ttl_s)
+    return min(clocks + synced_until) - min(EXPIRY_GRACE_S, default_ttl_s)
 
 
 class GuardedClock:
@@ -74,7 +74,7 @@ class GuardedClock:
         self._read_at = now
         if abs(system_time - self.time - self._jump_s) > MAX_SKEW_S:
             self._jump_s, self._jumped_at = system_time - self.time, now
-            log.info("the clock is %d s ahead of what was expected", self._jump_s)
+            log.info("the clock has jumped: ahead_s=%d", self._jump_s)
         is_plausible = system_time <= max([self.time, *peer_times]) + MAX_SKEW_S
         if is_plausible or now - self._jumped_at >= JUMP_GUARD_S:
             self.time, self._jump_s = system_time, 0.0
@@ -109,8 +109,8 @@ class Upkeep:
             before = statistics.median_low(clocks)  # even if one clock is slow
         self.store.collector.expire_keys(before)
 
-        # A dead member may never tell us its time. But among a majority, one clock is right.
-        if len(clocks) > (1 + len(members)) / 2 and not self.peers.own.has_silent_seeds:
+        knows_most_clocks = len(clocks) > (1 + len(members)) / 2  # so at least one is right
+        if knows_most_clocks and not self.peers.own.has_silent_seeds:
             earliest = min(clocks + self.peers.read_clocks(restarting)) - EXPIRY_GRACE_S
             rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
             policies = frozenset(map(Policy.parse, rules))

@@ -6,8 +6,8 @@ The retention may be raised after windows have been deleted, and these must not 
     2. The cutoff reaches the peers and the data file no later than the gap does.
     3. The nodes restart with @1d=400. Day 70 is kept from now on, and reading day 69 is an error.
 
-A cutoff applies on every node, so it needs the consent of all members; see cluster/upkeep.py. One
-that was written outside the cluster has not had that, and may keep its node from joining.
+A cutoff applies on every node, so it needs the consent of all members; see cluster/upkeep.py. A
+node that wrote one while it was alone has asked nobody, and so the others may refuse it.
 """
 
 from counter.crdt.slots import Cutoff

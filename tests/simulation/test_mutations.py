@@ -124,7 +124,7 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_retry_across_a_partition_counts_once_although_its_key_has_expired,
     ),
     "records expire without a grace period": (
-        (key_expiry_time, "min(EXPIRY_GRACE_S, ttl_s)", "0"),
+        (key_expiry_time, "min(EXPIRY_GRACE_S, default_ttl_s)", "0"),
         expiry.test_a_key_outlasts_the_skew_of_a_new_node,
     ),
     "a full node waits for the slowest clock": (

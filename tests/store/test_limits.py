@@ -138,3 +138,11 @@ def test_counters_that_have_ended_cannot_take_more_rows_than_the_windows_allow(m
         for second in range(0, 100, 2):
             add(store, f"caller/{second}@1s", now=NOW + second)
     assert store.usage().counters == 10
+
+
+def test_deleting_names_that_do_not_exist_cannot_overfill_a_node(monkeypatch):
+    monkeypatch.setattr("counter.store.state.FREE_ROWS", 0)
+    store = new_store(max_windows=100)
+    for number in range(100):
+        delete(store, f"job/{number}")
+    assert store.usage().windows <= 110

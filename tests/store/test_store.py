@@ -90,7 +90,7 @@ def test_a_snapshot_is_not_affected_by_later_writes():
     store.increment(new_write(store, {"a": 1, "a@1h": 1, "ab": 1}))
     add(store, "a@1h", now=NOW + HOUR)
     delete(store, "a@1d")
-    assert [snapshot.total(snapshot.readable) for snapshot in snapshots] == [5, 5, 5]
+    assert [snapshot.total(snapshot.kept) for snapshot in snapshots] == [5, 5, 5]
 
 
 def test_a_period_adds_up_across_blocks_and_replicas():

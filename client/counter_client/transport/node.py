@@ -40,8 +40,8 @@ class Key:
         ttl: How many seconds nodes remember the key, or None for their default.
         first_sent_at: When it was first used, by this host's clock. Nodes refuse the request once
             that is more than `ttl` ago, because they may have counted and forgotten it.
-        clock_offset: Set once the request may have counted. A retry that followed a node with a
-            wrong clock would then look like a new request.
+        clock_offset: That of the first attempt that may have counted. Retries use it too, since
+            with another Idempotency-Time they could pass for a new request.
     """
 
     text: str

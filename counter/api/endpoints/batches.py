@@ -58,7 +58,7 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     result, confirmation = writer.apply(change, write, request.query)
     names = [entry.name.text for entry in write.entries]
     fields["counts"] = dict(zip(names, result.counts, strict=True))
-    return render_result(encode_json(fields)[1:-1], result, confirmation)
+    return render_result(encode_json(fields)[1:-1], result, confirmation)  # without the braces
 
 
 def _parse_entries(

@@ -12,7 +12,7 @@ from counter.api.reads import Reader, describe_period
 from counter.api.router import Request
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
-from counter.model.calendars import Calendar
+from counter.model.calendars import MAX_TIME, Calendar
 from counter.model.names import PLAIN, parse_name
 from counter.store.snapshots import Snapshot, sum_by_window
 
@@ -83,7 +83,8 @@ def _format_csv(selection: Selection, calendar: Calendar) -> Iterator[str]:
     yield "name,start,count\n"
     for snapshot in selection.snapshots:
         cell, width = _to_cell(snapshot.counter), snapshot.width
-        counts = sum_by_window([snapshot], selection.windows or snapshot.readable)
+        everything = range(snapshot.kept.start, MAX_TIME)  # a client may have written ahead
+        counts = sum_by_window([snapshot], selection.windows or everything)
         for window, count in counts.items():
             start = "" if width is PLAIN else format_start(width, window)
             yield f"{cell},{start},{count}\n"
