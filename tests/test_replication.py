@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from counter.cluster.rpc import HEARTBEAT, SYNC, Message, max_plausible_seq
+from counter.cluster.rpc import HEARTBEAT, SYNC, Message
 from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import MAX_SEQ, new_id
@@ -184,7 +184,7 @@ def test_an_impossible_vector_is_rejected_and_changes_nothing():
 
 def test_the_highest_accepted_sequence_number_leaves_room_for_more_writes():
     node, other = new_idle_node(), new_idle_node()
-    vector = {new_id(): int(max_plausible_seq(NOW))}
+    vector = {new_id(): int(2**50 + NOW * 1e6)}
     node.replicator.handle_sync(new_message(receiver=node.peers.own.id, vector=vector, rows=[]))
     add(node.store, "a")
     other.runtime.clock.now += 1

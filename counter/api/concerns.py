@@ -134,8 +134,7 @@ class ReadBarrier:
         members = {peer.id for peer in self.peers.known()}
         peers = self.peers.active() if skip_dead else self.peers.known()
         missing = [peer.address for peer in peers if not peer.is_active]
-        has_met_nobody = not self.peers.members()
-        if has_met_nobody and not skip_dead:
+        if not members and not self.peers.has_full_copy and not skip_dead:  # it has met nobody
             missing = list(self.silent_seeds())
         if missing:
             detail = f"{', '.join(missing)} may be counting out of reach; fresh=active does without"

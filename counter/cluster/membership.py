@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from counter.cluster.rpc import Member
 from counter.crdt.table import Vector
-from counter.errors import PeerError
+from counter.errors import PeerError, PeerRefused
 from counter.process.system import Clock
 
 MAX_SKEW_S = 30.0  # clocks that differ by less than this agree
@@ -164,7 +164,8 @@ class Seeds:
         """Record a response from any address, or a failure unless it has responded before."""
         with self._lock:
             for outcomes in self._outcomes.values():
-                if outcomes.get(address):
+                is_refused = isinstance(outcomes.get(address), PeerRefused)  # until it responds
+                if outcomes.get(address) and not (is_refused and type(error) is PeerError):
                     outcomes[address] = error
 
     def silent(self) -> dict[str, Exception]:

@@ -117,11 +117,6 @@ class Message(NamedTuple):
         return message if message.rows is None else message._replace(rows=rows)
 
 
-def max_plausible_seq(now: float) -> float:
-    """Return a sequence number that no cluster has reached. It rises, to leave room for writes."""
-    return 2**50 + now * 1e6
-
-
 def _parse_rows(encoded_rows: Iterable[object], vector: Vector) -> Iterator[Row]:
     """Yield the rows. Those of each replica must be in order, and within the sender's vector."""
     latest: Vector = {}

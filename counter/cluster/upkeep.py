@@ -104,10 +104,11 @@ class Upkeep:
         peer_clocks = self.peers.read_clocks(members)
         clocks = [self.clock.read(peer_clocks), *peer_clocks]
 
-        before = key_expiry_time(clocks, members, self.config.idempotency_window)
+        ttl_s = self.config.idempotency_window
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
-            before = statistics.median_low(clocks)  # even if one clock is slow
-        self.store.collector.expire_keys(before)
+            self.store.collector.expire_keys(statistics.median_low(clocks))  # despite a slow clock
+        elif not self.peers.own.has_silent_seeds:
+            self.store.collector.expire_keys(key_expiry_time(clocks, members, ttl_s))
 
         knows_most_clocks = len(clocks) > (1 + len(members)) / 2  # so at least one is right
         if knows_most_clocks and not self.peers.own.has_silent_seeds:

@@ -3,7 +3,7 @@
 import pytest
 
 from counter.cluster.membership import Seeds
-from counter.errors import PeerError
+from counter.errors import PeerError, PeerRefused
 
 TIMEOUT = PeerError("timed out")
 
@@ -47,4 +47,14 @@ def test_an_address_that_dns_no_longer_returns_is_not_waited_for():
 def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
     seeds = resolve_seed("127.0.0.1:1", "[::1]:1")
     seeds.record_outcome(listening, error=None)
+    assert seeds.silent() == {}
+
+
+def test_a_refusal_stands_until_the_seed_responds():
+    """Or else one failed connection would let a node with the wrong secret become ready."""
+    seeds, refusal = Seeds(["h1:1"]), PeerRefused("wrong secret")
+    for error in refusal, PeerError("connection refused"):
+        seeds.record_outcome("h1:1", error)
+    assert seeds.silent() == {"h1:1": refusal}
+    seeds.record_outcome("h1:1", error=None)
     assert seeds.silent() == {}

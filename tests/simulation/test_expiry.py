@@ -32,6 +32,19 @@ def test_a_retry_across_a_partition_counts_once_although_its_key_has_expired(net
     network.wait_until(lambda: count_keys(network) == [0, 0, 0], FREED_WITHIN_S, step_s=1)
 
 
+def test_a_node_that_has_yet_to_reach_its_seeds_keeps_its_records(network, trio):
+    network.partition(["h3:1"])
+    network.kill("h3:1")
+    restarted = network.start("h3:1", ["h1:1"])
+    network.wait_until(restarted.has_joined, timeout_s=60)
+    for node in restarted, trio[0]:
+        node.request("POST /increment/a", key="order-1")
+    network.run(3 * TTL_S)
+    network.heal()
+    network.wait_until(network.is_healthy, timeout_s=60)
+    assert [node.count() for node in network.alive()] == [1, 1, 1]
+
+
 def test_records_expire_although_the_peers_are_always_a_little_ahead(network, trio):
     network.delay_s = 0.1
     trio[0].request("POST /increment/a", key="order-1")
@@ -106,13 +119,15 @@ def test_an_old_data_file_does_not_bring_back_a_deleted_counter(network, disks, 
     assert [node.count() for node in network.alive()] == [0, 0, 0]
 
 
-def test_a_node_that_starts_from_a_backup_in_a_partition_keeps_its_deletions(network, disks, trio):
+@pytest.mark.parametrize("seed", ["h1:1", "unresolved:1"])
+def test_a_node_from_a_backup_keeps_its_deletions_in_a_partition(network, disks, trio, seed):
     """A backup lists no members, so only its seeds show that the node is not alone."""
     trio[0].increment(amount=100)
     network.run(3)
     network.partition(["h3:1"])
     network.kill("h3:1")
-    node = network.start("h3:1", ["h1:1"], file=trio[2].back_up())
+    network.dns["unresolved:1"] = []
+    node = network.start("h3:1", [seed], file=trio[2].back_up())
     network.wait_until(node.has_joined, timeout_s=60)
     node.request("DELETE /count/a")
     trio[0].increment(amount=1)
@@ -207,6 +222,19 @@ def test_a_node_that_returns_with_a_longer_keep_accepts_what_has_expired(network
     node = restart(network, trio[2], ["h1:1"], keep=LONG_KEEP)
     network.wait_until(network.is_healthy)
     assert read_first_minute(node) == "window-expired"
+
+
+def test_keep_can_be_raised_in_a_cold_start_that_begins_with_an_outdated_node(network, disks, trio):
+    trio[0].increment("visits@1m", 7)
+    network.run(170)
+    network.shut_down("h3:1")
+    network.run(30)  # the others expire the window, perhaps with their first write
+    for address in "h2:1", "h1:1":
+        network.shut_down(address)
+    for node in reversed(trio):
+        restart(network, node, node.config.peers, keep=LONG_KEEP)
+        network.run(15)
+    assert network.is_healthy()
 
 
 def test_a_short_keep_deletes_nothing_at_the_first_node_of_a_cold_start(network, disks):

@@ -122,9 +122,9 @@ def test_rows_that_await_garbage_collection_count_toward_the_limit_on_windows(mo
     for number in range(10):
         add(store, f"job/{number}")
         delete(store, f"job/{number}")
-    for write in add, reset:
+    for write, name in (add, "new"), (reset, "stays"):
         with rejected(Reason.WINDOWS_FULL):
-            write(store, "new")
+            write(store, name)
     assert add(store, "stays").counts == [2]
     delete(store, "stays")
     collect_alone(store)
