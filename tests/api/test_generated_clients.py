@@ -49,7 +49,7 @@ for (const _ of [1, 2]) {
   });
 }
 const batch = await client.POST("/increments", { body: { [page.name]: 2 } });
-const query = { after: [first.data!.id!, batch.data!.id], timeout: 1 / 3 };
+const query = { after: [first.data!.id!, batch.data!.id!], timeout: 1 / 3 };
 const count = await client.GET("/count/{name}", { params: { path: page, query } });
 const series = await client.GET("/count/{name}", { params: { path: bytes, query: { last: 2 } } });
 const listing = await client.GET("/counts", { params: { query: { prefix: "pages/" } } });

@@ -279,11 +279,11 @@ def test_windows_expire_while_a_member_is_dead(network, trio):
 
 
 def test_a_node_with_a_short_keep_deletes_nothing_before_it_has_joined(network, disks):
-    long = network.start("h1:1", keep=LONG_KEEP)
+    long = network.start("h1:1", ["h2:1"], keep=LONG_KEEP)
     long.increment("visits@1m", 7)
     network.run(10 * 60)
     long.request("POST /increment?durable=true")  # which saves the time too
-    short = network.start("h2:1", ["h1:1"], file=long.back_up())
+    short = network.start("h2:1", file=long.back_up())  # without seeds, it waits to be found
     network.run(FREED_WITHIN_S)
     assert short.count("visits@1m", EPOCH_S) == 7
 
