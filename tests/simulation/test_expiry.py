@@ -279,6 +279,7 @@ def test_windows_expire_while_a_member_is_dead(network, trio):
 
 
 def test_a_node_with_a_short_keep_deletes_nothing_before_it_has_joined(network, disks):
+    network.start("h2:1").alive = False  # so that connections to it fail at once
     long = network.start("h1:1", ["h2:1"], keep=LONG_KEEP)
     long.increment("visits@1m", 7)
     network.run(10 * 60)
