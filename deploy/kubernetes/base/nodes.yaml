@@ -90,11 +90,11 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
-          # Sized for a node at its default limits for counters, idempotency keys and connections,
-          # with up to a million windows. See "Capacity" in docs/operations.md.
+          # Sized for a node at its default limits for windows and idempotency keys, even if each
+          # counter is written only once. See "Capacity" in docs/operations.md.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
-            limits: {memory: 1.5Gi}
+            limits: {memory: 3Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
