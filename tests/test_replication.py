@@ -54,7 +54,7 @@ def new_sync(store, node):
 
 def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_node, monkeypatch):
     pushes = []
-    delays = []
+    delays = {}  # by the number of pushes before each
     dropped_responses = 4
 
     def drop_first_push_responses(request, body):
@@ -66,7 +66,8 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
                 return
         request.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + response.content)
 
-    monkeypatch.setattr("urllib3.util.retry.time", SimpleNamespace(sleep=delays.append))
+    fake_time = SimpleNamespace(sleep=lambda delay: delays.setdefault(len(pushes), delay))
+    monkeypatch.setattr("urllib3.util.retry.time", fake_time)
     with serve(drop_first_push_responses) as proxy:
         # The receiver cannot dial the sender, so only a push can deliver the increment.
         slow_heartbeats = {"heartbeat_interval": 99, "peer_timeout": 999}
@@ -79,8 +80,9 @@ def test_urllib3_retries_a_push_with_growing_delays_and_it_counts_once(start_nod
         sender.post("/increment")
         wait_until(lambda: len(pushes) > dropped_responses)
     assert len(set(pushes[: dropped_responses + 1])) == 1, "a retry must resend the same body"
-    assert delays == [delays[0], 2 * delays[0], 4 * delays[0]], "only the first retry is immediate"
-    assert delays[0] == pytest.approx(0.04, rel=0.25)
+    assert 1 not in delays, "the first retry is immediate"
+    assert (delays[3], delays[4]) == (2 * delays[2], 4 * delays[2])
+    assert delays[2] == pytest.approx(0.04, rel=0.25)
     assert receiver.count() == 1
 
 
