@@ -335,6 +335,17 @@ def test_a_retry_keeps_its_time_when_the_cluster_clock_moves(scripted_node, conn
     assert float(retry.headers["Idempotency-Time"]) < now + 1800
 
 
+def test_a_retry_keeps_a_time_that_the_node_has_corrected(scripted_node, connect, one_round):
+    node_time = time.time() + DAY_S
+    too_old = response(400, {"type": "/problems/key-too-old", "detail": "", "time": node_time})
+    node = scripted_node(too_old, CUT, COUNTED)
+    buffer = connect(node).buffer(interval=60)
+    buffer.add("visits")
+    assert not buffer.flush(60)
+    assert buffer.flush(60)
+    assert float(node.requests[-1].headers["Idempotency-Time"]) > node_time - 60
+
+
 def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(
     scripted_node, connect, monkeypatch
 ):
