@@ -20,6 +20,7 @@ from counter.store.store import Store
 log = logging.getLogger("counter.node")
 
 HOLD_S = 2.0  # this soon after the start, a request waits for the node to join
+SPARE_WAIT_S = 1.5  # less than that, so that a frozen peer makes no request fail
 HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
 LEAVE_TIMEOUT_S = 1.0
 CATCHING_UP = "it is fetching the counts from a peer"
@@ -60,7 +61,7 @@ class Lifecycle:
 
     def __post_init__(self) -> None:
         self.is_stopping = False
-        self._started_at = self.clock.monotonic()
+        self._started_at = self._waiting_since = self.clock.monotonic()
 
     @property
     def uptime_s(self) -> float:
@@ -84,7 +85,7 @@ class Lifecycle:
         """Return why this node may still lack counts. The first line that applies decides.
 
         What it has seen                                 It waits
-        all the counts of a fully caught-up peer         no longer
+        all the counts of a fully caught-up peer         briefly for the other peers
         a peer with counts that it has yet to fetch      for as long as that takes
         a seed with another secret or other settings     until that changes
         nothing from a peer, a seed or a peer's seed     until --join-timeout
@@ -92,18 +93,20 @@ class Lifecycle:
         """
         seed_errors = self.seeds.silent().values()  # first, since a seed that responds is a peer
         peers = self.peers.known()
-        if self.peers.has_full_copy:
-            return None
-        complete = [peer for peer in peers if peer.has_joined and not peer.member.has_silent_seeds]
+        if self.peers.has_full_copy:  # but another peer may have a spare replica for us
+            others = [p for p in self.peers.active() if p.has_responded is not False]
+            is_done = self.uptime_s > SPARE_WAIT_S or all(peer.has_synced for peer in others)
+            return None if is_done else CATCHING_UP
         # A peer that is itself still joining may have counts too, from its data file.
-        sources = complete + [peer for peer in peers if not peer.has_synced]
+        sources = [peer for peer in peers if peer.is_established or not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
+            self._waiting_since = self.clock.monotonic()
             return CATCHING_UP
         if any(isinstance(error, PeerRefused) for error in seed_errors):
             return "a seed refuses it"
         awaited = [peer for peer in peers if peer.member.has_silent_seeds or not peer.has_synced]
         if seed_errors or awaited:
-            has_timed_out = self.uptime_s >= self.config.join_timeout
+            has_timed_out = self.clock.monotonic() >= self._waiting_since + self.config.join_timeout
             return None if has_timed_out else "a seed or a former peer has not responded"
         could_still_be_found = self.uptime_s < self.config.seed_interval + HEARTBEAT_TRAVEL_S
         return "it is waiting to see if it is another node's seed" if could_still_be_found else None

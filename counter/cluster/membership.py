@@ -34,7 +34,7 @@ class Peer:
         member: Its latest entry in the member list.
         heard_at: When it issued that entry, on our monotonic clock.
         state: Whether it is alive, as far as any node knows.
-        has_responded: Whether it responded to our last heartbeat.
+        has_responded: Whether it responded to our last heartbeat; None until one has ended.
         has_joined: Whether it has caught up since it started.
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
@@ -46,7 +46,7 @@ class Peer:
     member: Member
     heard_at: float
     state: PeerState
-    has_responded: bool = False
+    has_responded: bool | None = None
     has_joined: bool = False
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
@@ -72,7 +72,12 @@ class Peer:
     @property
     def is_reachable(self) -> bool:
         """Whether it is active, and this node can connect to it."""
-        return self.is_active and self.has_responded
+        return self.is_active and self.has_responded is True
+
+    @property
+    def is_established(self) -> bool:
+        """Whether it has joined, and has not done so by giving up on a seed."""
+        return self.has_joined and not self.member.has_silent_seeds
 
     @property
     def has_synced(self) -> bool:

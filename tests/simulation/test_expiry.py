@@ -381,3 +381,36 @@ def test_a_deletion_reaches_windows_that_are_held_for_a_slow_clock(network, disk
     newcomer.request("DELETE /count/visits@1m")
     network.run(5 * 60)
     assert holder.store.usage().counters == 0
+
+
+@pytest.fixture
+def stray(network, disks):
+    """A stopped node that has deleted the first minute, which h1:1 and h2:1 keep."""
+    for address in "h1:1", "h2:1":
+        network.start(address, ["h1:1"], keep=LONG_KEEP)
+    network.nodes["h1:1"].increment("visits@1m", 7)
+    node = network.start("h9:1")
+    node.increment("other@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    return node
+
+
+@pytest.mark.parametrize("seed", ["h1:1", "h9:1"])
+def test_a_new_node_sides_with_the_cluster_against_a_stray(network, stray, seed):
+    restart(network, stray, ["h1:1"])
+    network.run(20)
+    node = network.start("h3:1", [seed], keep=LONG_KEEP)
+    network.run(20)
+    assert read_first_minute(node) == 7
+
+
+def test_a_member_with_a_fast_clock_sides_with_the_cluster_against_a_stray(network, stray):
+    member = network.start("h3:1", ["h1:1"], keep=LONG_KEEP)
+    network.run(5)
+    network.clock_errors["h3:1"] = 86_400
+    network.run(5)
+    restart(network, stray, ["h3:1"])
+    network.run(20)
+    network.clock_errors.clear()
+    network.run(5)
+    assert read_first_minute(member) == 7

@@ -113,7 +113,7 @@ CAUGHT_BY_SCENARIOS = {
         resets.test_resetting_each_window_in_turn_leaves_no_rows,
     ),
     "a stray node's cutoffs are accepted": (
-        (GarbageCollector.check_cutoffs, "if self._would_hide(", "if 0 and self._would_hide("),
+        (GarbageCollector.check_cutoffs, "if is_stray", "if False"),
         partial(
             expiry.test_a_stray_node_cannot_make_the_others_hide_or_delete_windows, is_a_copy=False
         ),
