@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from counter.cluster.rpc import HEARTBEAT, SYNC, Message
+from counter.cluster.signing import Signer
 from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import MAX_SEQ, new_id
@@ -38,7 +39,7 @@ def new_idle_node(post=None):
     """Return a node that knows PEER, and whose worker pools never start a thread."""
     runtime = Runtime(clock=ManualClock())
     runtime.threads.stopping.set()
-    node = build_node(Config(advertise="h1:1"), post, runtime)
+    node = build_node(Config(advertise="h1:1"), Signer(Config()), post, runtime)
     node.gossip.start(port=1)
     node.peers.merge([PEER])
     return node

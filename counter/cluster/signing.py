@@ -110,6 +110,10 @@ class Signer:
             raise ConfigError(f"--secret-file needs lines of {MIN_SECRET_BYTES} bytes or more")
         self._secrets = lines
 
+    def derive_salt(self) -> str:
+        """Return a text that all nodes with this secret have in common, and nobody else knows."""
+        return hmac.digest(self._secrets[0], b"salt", "sha256").hex()
+
     def begin(self, path: str) -> ExchangeKey:
         """Return the key for a request that this node sends."""
         return _derive(self._secrets[0], path, self._encoded_settings, nonce=secrets.token_hex(16))

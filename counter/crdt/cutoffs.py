@@ -25,7 +25,7 @@ class Cutoffs:
         self._table = table
         self._calendar = calendar
         self._policy = policy
-        self._first_windows: dict[Cutoff, int] = {}
+        self._first_windows: dict[Cutoff, int] = {}  # never modified, so copies stay as they are
 
     def kept(self, counter: str, width: Width, now: float) -> range:
         """Return the windows of a counter that can be read, up to the current one."""
@@ -55,10 +55,8 @@ class Cutoffs:
 
     def on_change(self, cutoff: Cutoff, window: int | None) -> None:
         """Take note of a cutoff's new value. None means that it has been removed."""
-        if window is None:
-            del self._first_windows[cutoff]
-        else:
-            self._first_windows[cutoff] = window
+        others = {other: first for other, first in self._first_windows.items() if other != cutoff}
+        self._first_windows = others if window is None else others | {cutoff: window}
 
 
 def window_expired(calendar: Calendar, width: Width, first_kept: int) -> Rejected:

@@ -53,8 +53,8 @@ def error_response(rejected: Rejected) -> Response:
     """Return the response to a rejected request. A 503 always says when to try again."""
     response = json_response(describe_problem(rejected), rejected.reason.status)
     response.content_type = "application/problem+json"
-    if rejected.retry_after_s or response.status == HTTPStatus.SERVICE_UNAVAILABLE:
-        response.headers["Retry-After"] = str(math.ceil(rejected.retry_after_s or 1))
+    if rejected.wait_s or response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+        response.headers["Retry-After"] = str(math.ceil(rejected.wait_s or 1))
     if rejected.reason is Reason.TOKEN_MISSING:
         response.headers["WWW-Authenticate"] = "Bearer"
     return response

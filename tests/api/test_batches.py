@@ -95,7 +95,7 @@ def test_a_request_has_1_to_1000_rows(node, size, status):
     assert load(node, [["a", None, 1]] * size).status_code == status
 
 
-@pytest.mark.parametrize("value", [[], [1], ["ab"], [[1]], [[None, 1, 1]], [None, 1]], ids=str)
+@pytest.mark.parametrize("value", [[], [1], ["ab", 1], [[1]], [[None, 1, 1]], [None, 1]], ids=str)
 def test_a_list_must_have_pairs(node, value):
     response = node.post("/increments", json={"good": 1, "a": value}, headers=LENIENT)
     assert "'a': expected an amount, or a list" in response.json()["detail"]

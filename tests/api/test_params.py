@@ -9,7 +9,9 @@ from counter.errors import Invalid
 
 
 def parse(body="", **query):
-    return Query(query).integer_or_body("amount", body.encode(), default=1)
+    query = Query(query)
+    query.add_body("amount", body.encode())
+    return query.integer("amount") if query else 1
 
 
 @pytest.mark.parametrize(

@@ -86,7 +86,7 @@ def test_listing_is_narrowed_to_what_the_token_may_read(node, query, names):
     assert list(list_counts(node, query, ACME)) == names
 
 
-@pytest.mark.parametrize("path", ["/counts", "/counts?format=csv", "/sum", "/kinds", "/segments"])
+@pytest.mark.parametrize("path", ["/counts", "/counts?format=csv", "/sum", "/counts?by=1"])
 def test_token_that_may_read_nothing_gets_an_error_rather_than_an_empty_report(
     start_with_tokens, path
 ):

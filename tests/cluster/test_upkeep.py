@@ -24,7 +24,7 @@ class Scene:
 
     def __init__(self, **options):
         config, clock = Config(**options), ManualClock()
-        self.store = Store(config, new_id())
+        self.store = Store(config, new_id(), new_salt=lambda: "salt")
         self.peers = PeerTable(new_member("h1:1"), config.peer_timeout, clock)
         self.clock = clock
         self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, GuardedClock(clock))

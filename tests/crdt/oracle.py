@@ -21,7 +21,6 @@ from counter.crdt.idempotency import Key
 from counter.crdt.slots import Baseline, ResetShard, Shard, Undo
 from counter.crdt.table import Delta, WriteId, covers
 from counter.model.retention import Policy
-from counter.store.snapshots import sum_by_window
 from counter.store.store import Store
 from tests.helpers import NOW, count, new_write
 
@@ -80,7 +79,7 @@ class Node:
     def __init__(self, node_id, keep, file):
         self.id, self.file, self.operations = node_id, file, file.operations
         self.policy = Policy.parse(keep)
-        self.store = Store(Config(data="file", keep=keep), node_id)
+        self.store = Store(Config(data="file", keep=keep), node_id, new_salt=lambda: "salt")
         self.collection = None  # the vector to collect, and the members still to be synced with
         rows = sorted(file.rows.values(), key=lambda row: row.seq)
         self.store.merge(Delta(file.vector, through_json(rows), file.purged))
@@ -240,7 +239,7 @@ class Schedule:
         listed = {each.counter for each in node.store.snapshots.take_many(("", "x/"), self.now)}
         for counter in self.counters:
             snapshot = node.store.snapshots.take(counter, self.now)
-            counts = sum_by_window([snapshot], snapshot.kept)
+            counts = snapshot.by_window(snapshot.kept)
             for window in snapshot.kept:
                 counted, erased = judge(node.operations, (counter, window))
                 surplus = counts.get(window, 0) - sum(op.amount for op in counted)
@@ -261,7 +260,7 @@ class Schedule:
         for node in self.nodes:
             self.check(node)
             for snapshot in node.store.snapshots.take_many([""], self.now):
-                counts = sum_by_window([snapshot], snapshot.kept)
+                counts = snapshot.by_window(snapshot.kept)
                 for window in snapshot.kept:
                     own = counts.get(window)
                     assert agreed.setdefault((snapshot.counter, window), own) == own

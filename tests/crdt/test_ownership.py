@@ -9,7 +9,7 @@ from tests.helpers import add, count, rejected, send
 
 def new_node():
     node_id = new_id()
-    return node_id, Store(Config(), node_id)
+    return node_id, Store(Config(), node_id, new_salt=lambda: "salt")
 
 
 def leave(store, successor_id):

@@ -22,6 +22,7 @@ from urllib3.exceptions import MaxRetryError, ProtocolError
 import counter_server
 from counter.api.access import Tokens
 from counter.cluster import rpc
+from counter.cluster.signing import Signer
 from counter.config import Config
 from counter.crdt.table import WriteId
 from counter.disk import database
@@ -86,7 +87,7 @@ class Node(Process):
         clock = SimpleNamespace(time=self.now, monotonic=lambda: network.now)
         runtime = Runtime(clock=clock, random=network.rng, threads=VirtualThreads(self))
         with self._as_current_process():
-            self.app = counter_server.build_node(config, self._post, runtime)
+            self.app = counter_server.build_node(config, Signer(config), self._post, runtime)
             self.store, self.peers, self.id = self.app.store, self.app.peers, self.app.peers.own.id
             self.store._apply = partial(_apply_and_report, self.store._apply)
             self.handlers = counter_server.internal_routes(self.app)

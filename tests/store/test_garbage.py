@@ -100,7 +100,7 @@ def test_a_cutoff_in_the_future_leaves_the_current_window_usable():
     expire(store, NOW + DAY_S + 20)
     add(store, "v@1s")
     expire(store, NOW)
-    assert store.snapshots.take("v@1s", NOW).current_count == 1
+    assert count(store, "v@1s") == 1
 
 
 def test_a_slow_clock_does_not_take_back_a_cutoff():
@@ -110,7 +110,7 @@ def test_a_slow_clock_does_not_take_back_a_cutoff():
     expire(fast, NOW + 100)
     sync(fast, slow)
     expire(slow, NOW + 20)
-    assert slow.snapshots.cutoffs_under("") == {parse_width("1s"): NOW + 51}
+    assert slow.snapshots.cutoffs().under("") == {parse_width("1s"): NOW + 51}
 
 
 def test_a_key_that_was_used_again_outlives_its_first_record():

@@ -4,7 +4,6 @@ import random
 import threading
 
 from counter.store.operations import Write
-from counter.store.snapshots import sum_by_window
 from tests.helpers import (
     HOUR,
     NOW,
@@ -100,7 +99,7 @@ def test_a_period_adds_up_across_blocks_and_replicas():
     send(peer, store)
     snapshot = store.snapshots.take("w@1h", NOW)
     period = snapshot.kept[-70:-5]
-    assert list(sum_by_window([snapshot], period).values()) == list(range(70, 5, -1))
+    assert list(snapshot.by_window(period).values()) == list(range(70, 5, -1))
     assert snapshot.total(period) == sum(range(6, 71))
 
 

@@ -7,14 +7,18 @@ one is too old, and fails the request. With `Prefer: handling=lenient` (RFC 7240
 
     {"id": "...", "counts": {...}, "rejected": [{"entry": 2, "type": "/problems/window-expired"}]}
 
+In place of an amount, a unique counter has a member or a list of them, and any other may have an
+object with bounds; see store/bounds.py.
+
 `mode=set` replaces counts instead of adding to them, and `dry_run=true` changes nothing.
 """
 
 from counter.api.concerns import CONFIRMATION
 from counter.api.monitor import Monitor
-from counter.api.params import MAX_BATCH, check_integer, parse_json, parse_time
+from counter.api.params import MAX_BATCH, Query, check_integer, parse_json, parse_time
+from counter.api.reads import describe_accuracy
 from counter.api.router import Request
-from counter.api.writes import Action, Writer, render_result
+from counter.api.writes import AT_NEEDS_WINDOWS, CHANGE, Action, Writer, has_windows, render_result
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
 from counter.model.calendars import Calendar, Span
@@ -23,7 +27,7 @@ from counter.store.operations import Entry
 
 BATCH = ("at", "mode", "dry_run", *CONFIRMATION)  # its query parameters
 
-Item = tuple[str, object, object]  # the name, time and amount of an entry, before they are checked
+Item = tuple[str, object, object]  # the name, time and value of an entry, before they are checked
 
 
 def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
@@ -37,8 +41,11 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     if not is_lenient:
         for rejection in rejections.values():
             raise rejection
+    if "at" in request.query and not rejections and not has_windows(entries.values()):
+        raise Invalid(AT_NEEDS_WINDOWS)
     action = Action.RESET if is_reset else Action.INCREMENT
     write = writer.new_write(request, action, list(entries.values()), now)
+    write.is_batch = True
 
     fields: dict[str, object] = {"counts": {}}
     if is_lenient:
@@ -57,7 +64,8 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     change = writer.store.reset if is_reset else writer.store.increment
     result, confirmation = writer.apply(change, write, request.query)
     names = [entry.name.text for entry in write.entries]
-    fields["counts"] = dict(zip(names, result.counts, strict=True))
+    counts = dict(zip(names, result.counts, strict=True))
+    fields |= {"counts": counts, **describe_accuracy(counts.items())}
     return render_result(encode_json(fields)[1:-1], result, confirmation)  # without the braces
 
 
@@ -69,13 +77,16 @@ def _parse_entries(
     default_at, may_write_all = request.query.time("at", zone), "" in grant.write
     entries: dict[int, Entry] = {}
     rejections: dict[int, Rejected] = {}
-    for number, (text, time, amount) in enumerate(_list_items(request.http.body)):
+    for number, (text, time, value) in enumerate(_list_items(request.http.body)):
         try:
             name = parse_name(text)
             if not (may_write_all or grant.may_write(name)):
                 raise grant.refusal(f"change {text}")
             at = default_at if time is None else parse_time("the time", str(time), zone)
-            entry = writer.new_entry(name, check_integer("the amount", amount), at, now)
+            if is_reset or not (name.width.is_unique or type(value) is dict):
+                entry = writer.new_entry(name, check_integer("the amount", value), at, now)
+            else:
+                entry = writer.parse_entry(name, _to_options(value), at, now)
             if is_reset and at:
                 _require_whole_window(entry, at, writer.calendar)
             entries[number] = entry
@@ -93,6 +104,8 @@ def _list_items(body: bytes) -> list[Item]:
     for text, value in document.items() if isinstance(document, dict) else ():
         if type(value) is not list:
             items.append((text, None, value))
+        elif value and all(type(member) is str for member in value):
+            items += [(text, None, member) for member in value]
         elif value and all(isinstance(pair, list) and len(pair) == 2 for pair in value):
             items += [(text, time, amount) for time, amount in value]
         else:
@@ -100,6 +113,15 @@ def _list_items(body: bytes) -> list[Item]:
     if not 0 < len(items) <= MAX_BATCH:
         raise Invalid(f"the body must be a JSON object of names with 1 to {MAX_BATCH} amounts")
     return items
+
+
+def _to_options(value: object) -> Query:
+    """Return a member or an object as the parameters of a single increment."""
+    if isinstance(value, str):
+        return Query(member=value)
+    if not isinstance(value, dict) or not value or not value.keys() <= set(CHANGE):
+        raise Invalid("expected a member for a unique counter, or else amount, min or max")
+    return Query({key: encode_json(number) for key, number in value.items()})
 
 
 def _require_whole_window(entry: Entry, at: Span, calendar: Calendar) -> None:

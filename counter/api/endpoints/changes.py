@@ -15,8 +15,8 @@ DELETE = CONFIRMATION
 
 def reset(writer: Writer, request: Request) -> Response:
     """POST /reset[/NAME]: set a counter, or one of its windows, to 0 or to ?to=N."""
-    value = request.query.integer_or_body("to", request.http.body, default=0)
-    write = writer.parse(request, Action.RESET, value)
+    request.query.add_body("to", request.http.body)
+    write = writer.parse(request, Action.RESET, request.query.integer("to") or 0)
     result, confirmation = writer.apply(writer.store.reset, write, request.query)
     return render_write(request, result, confirmation)
 

@@ -65,7 +65,7 @@ class Metrics:
             yield "data_lag_seconds", "Time since the file was up to date.", {"": file.lag_s}
         if not grant.is_anonymous:
             page = self.store.snapshots.take_many(grant.read, self.clock.time(), limit=MAX_VALUES)
-            values: Samples = {_labels(name=each.counter): each.current_count for each in page}
+            values: Samples = {_labels(name=s.counter): s.total(s.current) or 0 for s in page}
             yield "value", f"The values of the first {MAX_VALUES} counters.", values
 
     def _usage_metrics(self) -> Iterator[Metric]:

@@ -2,23 +2,23 @@
 
 import heapq
 import re
-from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache
 from itertools import islice
 
 from counter.api.endpoints.selection import SELECTION, Selection, only_width, select
-from counter.api.reads import Reader, describe_period
+from counter.api.reads import Reader, describe_accuracy, describe_period
 from counter.api.router import Request
+from counter.crdt.uniques import MAX_EXACT
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
 from counter.model.calendars import MAX_TIME, Calendar
 from counter.model.names import PLAIN, parse_name
-from counter.store.snapshots import Snapshot, sum_by_window
+from counter.store.snapshots import combine
 
 # The query parameters of each route.
 SUM = SELECTION
-LISTING = (*SELECTION, "start", "limit", "order", "format")
+LISTING = (*SELECTION, "by", "start", "limit", "order", "format")
 
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
@@ -30,7 +30,7 @@ BEFORE_FORMULA = re.compile(r"""(?<![^,;])(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff2
 
 
 def list_counts(reader: Reader, request: Request) -> Response:
-    """GET /counts: return a page of counters by name, the largest counters, or CSV."""
+    """GET /counts: return a page of counters or groups by name, the largest ones, or CSV."""
     query = request.query
     if query.choice("format", "json", "csv") == "csv":
         return _export_csv(reader, request)
@@ -43,16 +43,17 @@ def list_counts(reader: Reader, request: Request) -> Response:
         page = heapq.nlargest(limit, selection.totals(), key=lambda pair: pair[1])
     else:
         start = query.get("start", "")
-        start = parse_name(start).counter if "@" in start else start
+        start = parse_name(start).counter if "@" in start and "by" not in query else start
         selection = select(reader, request, start, limit + 1)
         page = list(islice(selection.totals(), limit + 1))
         if len(page) > limit:  # the extra counter begins the next page
             next_counter, _ = page.pop()
-    return json_response({"counts": dict(page), "next": next_counter, **selection.completeness})
+    fields = {"counts": dict(page), "next": next_counter, **describe_accuracy(page)}
+    return json_response(fields | selection.completeness)
 
 
 def sum_counts(reader: Reader, request: Request) -> Response:
-    """GET /sum: add up the counters with a prefix, window by window."""
+    """GET /sum: add up the counters that match, window by window."""
     selection = select(reader, request)
     snapshots = selection.snapshots
     width = only_width(snapshots) if snapshots else PLAIN
@@ -60,8 +61,8 @@ def sum_counts(reader: Reader, request: Request) -> Response:
     fields: dict[str, object] = {"total": sum(totals), "counters": len(totals), "windows": []}
     if width is not PLAIN:
         windows = selection.windows or snapshots[0].current
-        counts = sum_by_window(snapshots, windows)
-        fields |= describe_period(counts, reader.calendar, width, windows)
+        whole = combine(snapshots[0].counter, snapshots, kept=windows)
+        fields |= describe_period(whole, windows, reader.calendar)
     return json_response(fields | selection.completeness)
 
 
@@ -80,41 +81,15 @@ def _export_csv(reader: Reader, request: Request) -> Response:
 
 def _format_csv(selection: Selection, calendar: Calendar) -> Iterator[str]:
     format_start = cache(calendar.label)
-    yield "name,start,count\n"
+    has_uniques = any(snapshot.width.is_unique for snapshot in selection.snapshots)
+    yield "name,start,count,exact\n" if has_uniques else "name,start,count\n"
     for snapshot in selection.snapshots:
         cell, width = _to_cell(snapshot.counter), snapshot.width
         everything = range(snapshot.kept.start, MAX_TIME)  # a client may have written ahead
-        counts = sum_by_window([snapshot], selection.windows or everything)
-        for window, count in counts.items():
+        for window, count in snapshot.by_window(selection.windows or everything).items():
             start = "" if width is PLAIN else format_start(width, window)
-            yield f"{cell},{start},{count}\n"
-
-
-# For the dashboard, which shows plain counters even on a node whose clock is wrong
-
-
-def list_kinds(reader: Reader, request: Request) -> Response:
-    """GET /kinds: list the widths under a prefix, each with the past windows all can show."""
-    selection = select(reader, request, needs_clock=False)
-    kinds = [kind for _, kind in _group(selection.snapshots, key=lambda counter: "")]
-    return json_response({"kinds": kinds, **selection.completeness})
-
-
-def segments(reader: Reader, request: Request) -> Response:
-    """GET /segments: group the counters under a prefix by their names up to the next slash."""
-    limit = request.query.integer("limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
-    prefix = request.query.get("prefix", "")
-    selection = select(reader, request, needs_clock=False)
-
-    def segment_of(counter: str) -> str:
-        base, _, _ = counter.partition("@")
-        slash = base.find("/", len(prefix))
-        return base if slash < 0 else base[: slash + 1]
-
-    groups = _group(selection.snapshots, key=segment_of)
-    page = [{"name": segment, **fields} for segment, fields in groups[:limit]]
-    omitted = len(groups) - len(page)
-    return json_response({"segments": page, "omitted": omitted, **selection.completeness})
+            exact = ",false" if width.is_unique and count > MAX_EXACT else ",true"
+            yield f"{cell},{start},{count}{exact if has_uniques else ''}\n"
 
 
 def _to_cell(counter: str) -> str:
@@ -127,19 +102,3 @@ def _to_cell(counter: str) -> str:
 def _in_chunks(lines: Iterator[str]) -> Iterator[bytes]:
     while chunk := "".join(islice(lines, CSV_ROWS_PER_CHUNK)):
         yield chunk.encode()
-
-
-def _group(
-    snapshots: list[Snapshot], key: Callable[[str], str]
-) -> list[tuple[str, dict[str, object]]]:
-    """Group counters by a key and by their width. The largest group comes first."""
-    groups: dict[tuple[str, str], list[Snapshot]] = defaultdict(list)
-    for snapshot in snapshots:
-        groups[key(snapshot.counter), snapshot.width.text].append(snapshot)
-    largest_first = sorted(groups, key=lambda group: (-len(groups[group]), group))
-    return [(name, _describe_group(groups[name, width])) for name, width in largest_first]
-
-
-def _describe_group(snapshots: list[Snapshot]) -> dict[str, object]:
-    past_windows = min(len(snapshot.kept[1:]) for snapshot in snapshots)
-    return {"window": snapshots[0].width.text, "counters": len(snapshots), "keep": past_windows}

@@ -7,22 +7,25 @@ has to be within the retention of every counter that matches, and of any that us
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 
 from counter.api.concerns import FRESHNESS
+from counter.api.endpoints import groups
 from counter.api.periods import PERIOD, Period
 from counter.api.reads import Reader
 from counter.api.router import Request
-from counter.crdt.cutoffs import window_expired
+from counter.crdt.cutoffs import Cutoffs, window_expired
 from counter.errors import Invalid, Rejected
-from counter.model.names import PLAIN, WIDTH, Width, parse_width
-from counter.store.snapshots import Snapshot
+from counter.model.calendars import Calendar
+from counter.model.names import PLAIN, WIDTH, Width, parse_width, width_of
+from counter.store.snapshots import Snapshot, Wanted, combine
 
-SELECTION = ("prefix", "window", *PERIOD, *FRESHNESS)  # its query parameters
+SELECTION = ("prefix", "match", "window", *PERIOD, *FRESHNESS)  # its query parameters
 
 
 @dataclass(frozen=True)
 class Selection:
-    """The counters that match a request, as of one moment.
+    """The counters that match a request, or their groups, as of one moment.
 
     Attributes:
         snapshots: In name order.
@@ -35,19 +38,15 @@ class Selection:
     completeness: dict[str, object]
 
     def totals(self) -> Iterator[tuple[str, int]]:
-        """Yield each counter with its current count, or with its sum if the period has one."""
+        """Yield each counter with its current count, or with its total if the period has one."""
         for snapshot in self.snapshots:
-            total = snapshot.total(self.windows) if self.windows else snapshot.current_count
-            if total is not None:
-                yield snapshot.counter, total
+            total = snapshot.total(self.windows or snapshot.current)
+            if total is not None or not self.windows:
+                yield snapshot.counter, total or 0
 
 
 def select(
-    reader: Reader,
-    request: Request,
-    start: str = "",
-    limit: int | None = None,
-    needs_clock: bool = True,
+    reader: Reader, request: Request, start: str = "", limit: int | None = None
 ) -> Selection:
     """Return the matches from the name `start` on, and at least `limit` if there are so many.
 
@@ -55,55 +54,78 @@ def select(
         Rejected: The query is invalid, or a counter may have lost a window of the period.
     """
     request.grant.require(bool(request.grant.read), "read counters")
-    query = request.query
-    period = Period.parse(query, reader.calendar)
+    query, calendar = request.query, reader.calendar
+    period = Period.parse(query, calendar)
     width = _parse_width(query["window"]) if "window" in query else None
     if period and width is PLAIN:
         raise Invalid("a period matches only counters with windows")
+    if "prefix" in query and "match" in query:
+        raise Invalid("give either prefix or match")
+    prefix = _parse_prefix(query.get("prefix") or query.get("match", "").partition("*")[0])
+    prefixes = request.grant.readable_under(prefix)
     completeness = reader.barrier.wait(request)
-    prefixes = request.grant.readable_under(_parse_prefix(query.get("prefix", "")))
-    snapshots, now = reader.store.snapshots, reader.clock.time()
 
-    if width or period:  # the counters outside the page matter too
-        first_window = period.first_window if period else None
-        everything = snapshots.take_many(prefixes, now, first_window=first_window)
-        matches = [snapshot for snapshot in everything if _has_width(snapshot, width)]
+    snapshots, now = reader.store.snapshots, reader.clock.time()
+    wanted = _filter(query.get("match"), width, period, calendar, now)
+    if period or "by" in query:  # the counters outside the page matter too
+        matches = snapshots.take_many(prefixes, now, wanted=wanted)
     else:
-        matches = snapshots.take_many(prefixes, now, start, limit)
-    if needs_clock and any(snapshot.width is not PLAIN for snapshot in matches):
+        matches = snapshots.take_many(prefixes, now, start, limit, wanted)
+    if any(snapshot.width is not PLAIN for snapshot in matches):
         reader.lifecycle.require_clock()
 
-    windows = None
+    windows, cutoffs = None, snapshots.cutoffs()
     if period and (matches or width):
         width = width or only_width(matches)
-        windows = period.windows(width, _kept_by_all(reader, prefixes, matches, width, now))
+        windows = period.windows(width, _kept_by_all(cutoffs, prefixes, matches, width, now))
     elif period:
-        _require_nothing_lost(reader, prefixes, period, now)
+        _require_nothing_lost(cutoffs, prefixes, period, now)
+    if "by" in query:
+        by_name = groups.group(matches, query.get("match", f"{prefix}*"), query["by"])
+        matches = [
+            combine(name, own, _kept_by_all(cutoffs, prefixes, own, own[0].width, now))
+            for name, own in sorted(by_name.items())
+        ]
     return Selection([each for each in matches if each.counter >= start], windows, completeness)
 
 
+def _filter(
+    match: str | None, width: Width | None, period: Period | None, calendar: Calendar, now: float
+) -> Wanted:
+    """Return the function that says which counters to copy, and from which window on."""
+    pattern = None if match is None else groups.compile_pattern(match)
+
+    @cache
+    def first_window(own: Width) -> int | None:
+        if own != (width or own) or (period and own is PLAIN):
+            return None
+        return period.first_window(own, range(calendar.window_at(own, now) + 1)) if period else 0
+
+    def wanted(counter: str) -> int | None:
+        is_match = pattern is None or pattern.fullmatch(counter)
+        return first_window(width_of(counter)) if is_match else None
+
+    return wanted
+
+
 def _kept_by_all(
-    reader: Reader, prefixes: tuple[str, ...], matches: list[Snapshot], width: Width, now: float
+    cutoffs: Cutoffs, prefixes: tuple[str, ...], matches: list[Snapshot], width: Width, now: float
 ) -> range:
     """Return the windows that are complete, even counting the counters that are gone."""
-    snapshots = reader.store.snapshots
-    firsts = [snapshot.kept.start for snapshot in matches if snapshot.width == width]
-    if not firsts:
-        firsts = [snapshots.kept(prefix, width, now).start for prefix in prefixes]
-    firsts += [snapshots.cutoffs_under(prefix).get(width, 0) for prefix in prefixes]
-    return range(max(firsts, default=0), reader.calendar.window_at(width, now) + 1)
+    ranges = [snapshot.kept for snapshot in matches]
+    ranges = ranges or [cutoffs.kept(prefix, width, now) for prefix in prefixes or [""]]
+    firsts = [cutoffs.under(prefix).get(width, 0) for prefix in prefixes]
+    return range(max(firsts + [kept.start for kept in ranges]), ranges[0].stop)
 
 
 def _require_nothing_lost(
-    reader: Reader, prefixes: tuple[str, ...], period: Period, now: float
+    cutoffs: Cutoffs, prefixes: tuple[str, ...], period: Period, now: float
 ) -> None:
     """With no counter left to tell the width, an empty answer must be true for every width."""
-    snapshots = reader.store.snapshots
-    widths = {width for prefix in prefixes for width in snapshots.cutoffs_under(prefix)}
-    for width in sorted(widths):
-        kept = _kept_by_all(reader, prefixes, [], width, now)
+    for width in sorted({width for prefix in prefixes for width in cutoffs.under(prefix)}):
+        kept = _kept_by_all(cutoffs, prefixes, [], width, now)
         if period.first_window(width, kept) < kept.start:
-            error = window_expired(reader.calendar, width, kept.start)
+            error = window_expired(period.calendar, width, kept.start)
             detail = f"{error.detail}. For counters of another width, add window=WIDTH"
             raise Rejected(error.reason, detail, since=error.fields["since"])
 
@@ -114,11 +136,6 @@ def only_width(snapshots: list[Snapshot]) -> Width:
     if len(widths) > 1:
         raise Invalid(f"several kinds of counter match; add window={' or window='.join(widths)}")
     return snapshots[0].width
-
-
-def _has_width(snapshot: Snapshot, width: Width | None) -> bool:
-    """Return whether a counter has a width or, if none is given, whether it has windows."""
-    return snapshot.width == width if width else snapshot.width is not PLAIN
 
 
 def _parse_prefix(text: str) -> str:

@@ -1,0 +1,48 @@
+"""Choosing counters by the segments of their names, and grouping them.
+
+    match=tokens/*/gpt           tokens/acme/gpt@1mo and tokens/zeta/gpt@1mo
+    match=tokens/*/*  by=3       adds those two up as tokens/*/gpt@1mo
+
+A group is named by the pattern that matches its counters, including their width. So counters of
+two widths never share a group, and passing a group's name as `match` lists what is in it.
+"""
+
+import re
+from collections import defaultdict
+
+from counter.errors import Invalid
+from counter.model.names import parse_name
+from counter.store.snapshots import Snapshot
+
+POSITIONS = re.compile("[1-9][0-9]?(,[1-9][0-9]?){0,9}")
+
+
+def compile_pattern(text: str) -> re.Pattern[str]:
+    """Parse a name in which * stands for the rest of a segment or, at the end, for all the rest.
+
+    Without a width, the pattern matches counters of every width. Raises Invalid.
+    """
+    base, at_sign, width = parse_name(text).counter.partition("@")
+    if re.search(r"\*[^/]", base):  # which also keeps matching fast
+        raise Invalid("* must end a segment, as in match=tokens/*/gpt-4*")
+    regex = "[^/@]*".join(map(re.escape, base.removesuffix("*").split("*")))
+    rest = "[^@]*" if base.endswith("*") else ""
+    return re.compile(regex + rest + (f"@{width}" if at_sign else "(@.*)?"))
+
+
+def group(snapshots: list[Snapshot], pattern: str, by: str) -> dict[str, list[Snapshot]]:
+    """Group the counters that match a pattern by some segments, such as "2,3". Raises Invalid."""
+    if not POSITIONS.fullmatch(by):
+        raise Invalid("by takes the positions of segments, counted from 1, such as 2 or 2,3")
+    positions = {int(position) - 1 for position in by.split(",")}
+    shared = pattern.partition("@")[0].split("/")
+    shared += ["*"] * (max(positions) + 1 - len(shared))
+    groups = defaultdict(list)
+    for snapshot in snapshots:
+        base, at_sign, width = snapshot.counter.partition("@")
+        own = base.split("/")
+        segments = [own[n] if n in positions else shared[n] for n in range(len(own[: len(shared)]))]
+        if len(own) > len(shared) and len(shared) - 1 in positions:
+            segments.append("*")  # orders/* is another group than orders
+        groups["/".join(segments) + at_sign + width].append(snapshot)
+    return groups
