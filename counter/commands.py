@@ -12,7 +12,7 @@ from counter.config import WAIT, Config, Parser, parse_arguments
 from counter.disk.database import back_up
 from counter.errors import ConfigError, DataFileError
 from counter.process import logs
-from counter.process.addresses import is_wildcard, join_address
+from counter.process.system import is_wildcard, join_address
 
 log = logging.getLogger("counter.server")
 
@@ -31,12 +31,9 @@ def run(arguments: list[str], serve: Callable[[Config], bool]) -> int:
             back_up(config.data, config.backup)
             return 0
         return 0 if serve(config) else 1
-    except ConfigError as error:
+    except (ConfigError, DataFileError, OSError) as error:
         log.error("%s", error)
-        return 2
-    except (DataFileError, OSError) as error:
-        log.error("%s", error)
-        return error.exit_status if isinstance(error, DataFileError) else 1
+        return 2 if isinstance(error, ConfigError) else 1
 
 
 def check(arguments: list[str]) -> int:

@@ -19,7 +19,7 @@ from pathlib import Path
 from counter.config import Config
 from counter.errors import ConfigError, Invalid, Reason, Rejected
 from counter.model.names import PLAIN, Name, parse_width
-from counter.process.addresses import is_loopback, parse_ip, split_address
+from counter.process.system import is_loopback, parse_ip, split_address
 
 EVERYONE = "-"
 COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")  # a prefix may be #tag or c#/

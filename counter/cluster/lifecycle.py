@@ -1,6 +1,6 @@
-"""A node's life: when it may call itself ready, and when it may stop.
+"""A node's life: when it may call itself ready, which requests it may serve, and when it may stop.
 
-A rolling restart relies on both. If a node were ready while it is empty, the next one to be
+A rolling restart relies on this. If a node were ready while it is empty, the next one to be
 stopped could be the last that has the counts.
 """
 
@@ -11,7 +11,7 @@ from typing import Protocol
 from counter.cluster.membership import Peer, PeerView, Seeds
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
-from counter.crdt.table import WriteId, covers
+from counter.crdt.table import WriteId, covers, estimate_lag
 from counter.errors import PeerRefused, Reason, Rejected
 from counter.process.system import Clock
 from counter.process.threads import Progress
@@ -170,6 +170,37 @@ class Lifecycle:
             raise Rejected(Reason.NOT_READY, self._describe_obstacle())
         self.require_clock()
 
+    def require_writes(self, ids: list[WriteId], deadline: float) -> None:
+        """Wait until this node has applied some writes. At a monotonic time, raise Rejected."""
+
+        def find_missing() -> list[WriteId]:
+            return [write_id for write_id in ids if not write_id.is_in(self.store.vector())]
+
+        timeout_s = deadline - self.clock.monotonic()
+        self.progress.wait_until(lambda: self.is_stopping or not find_missing(), timeout_s)
+        if missing := find_missing():
+            reason = Reason.STOPPING if self.is_stopping else Reason.NOT_ARRIVED
+            raise Rejected(reason, f"increment {missing[0]} has not arrived in time")
+
+    def require_fresh(self, deadline: float, *, skip_dead: bool) -> int:
+        """Fetch what the peers have, and return how many nodes that covers. Raises Rejected."""
+        self.require_joined()
+        members = {peer.id for peer in self.peers.known()}
+        peers = self.peers.active() if skip_dead else self.peers.known()
+        missing = [peer.address for peer in peers if not peer.is_active]
+        if not members and not self.peers.has_full_copy and not skip_dead:  # it has met nobody
+            missing = list(self.seeds.silent())
+        if missing:
+            detail = f"{', '.join(missing)} may be counting out of reach; fresh=active does without"
+            raise Rejected(Reason.PEERS_DEAD, detail)
+        if late := self.replicator.pull_from(peers, deadline - self.clock.monotonic()):
+            addresses = ", ".join(peer.address for peer in late)
+            detail = f"{len(late)} of {len(peers)} peers did not respond in time: {addresses}"
+            raise Rejected(Reason.PEERS_LATE, detail)
+        if {peer.id for peer in self.peers.known()} != members:  # so counts may have moved
+            return self.require_fresh(deadline, skip_dead=skip_dead)
+        return 1 + len(peers)
+
     # Leaving
 
     def drain(self) -> None:
@@ -197,5 +228,5 @@ class Lifecycle:
         is_safe = not vector or self.progress.wait_until(is_done, self.config.drain_timeout)
         if not is_safe and not self.config.data:
             vectors = [peer.vector for peer in self.peers.known()] or [{}]
-            lost = min(map(self.store.ownership.estimate_unconfirmed, vectors))
+            lost = min(estimate_lag(each, behind=vector) for each in vectors)
             log.warning("stopping before the peers have confirmed all counts: increments=%d", lost)

@@ -26,12 +26,12 @@ from requests.adapters import HTTPAdapter
 
 from counter.cluster import schema
 from counter.cluster.signing import PROTOCOL, REQUEST, RESPONSE, ExchangeKey, Signer
-from counter.config import Config, keep_rule
+from counter.config import Config
 from counter.crdt import decoding
 from counter.crdt.table import Row, Vector, covers
 from counter.errors import Invalid, PeerError, PeerRefused, Rejected
-from counter.model.retention import MAX_KEEP_RULES
-from counter.process.addresses import split_address
+from counter.model.retention import MAX_KEEP_RULES, Rule
+from counter.process.system import split_address
 
 HEARTBEAT = "/internal/heartbeat"
 SYNC = "/internal/sync"
@@ -47,7 +47,7 @@ MIN_MERGED_ROWS_PER_S = 1000  # a peer is silent while it merges, and gets time 
 Id = Annotated[str, decoding.ID.fullmatch]  # of a node or a replica
 Text = Annotated[str, lambda text: len(text) <= MAX_TEXT]
 Address = Annotated[str, lambda text: not text or (len(text) <= MAX_TEXT and split_address(text))]
-KeepRules = Annotated[Sequence[Annotated[str, keep_rule]], lambda keep: len(keep) <= MAX_KEEP_RULES]
+Keep = Annotated[Sequence[Annotated[str, Rule.parse]], lambda rules: len(rules) <= MAX_KEEP_RULES]
 
 _to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False, default=list).encode
 
@@ -61,7 +61,7 @@ class Member(NamedTuple):
     beat: int = 0
     has_left: bool = False
     silent_s: float = 0.0  # the age of this entry when it was sent
-    keep: KeepRules = ()
+    keep: Keep = ()
     has_silent_seeds: bool = False  # which may have counts that it has yet to get
 
     def is_newer_than(self, other: "Member") -> bool:

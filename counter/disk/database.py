@@ -20,7 +20,7 @@ from counter.cluster.rpc import Member
 from counter.crdt.decoding import parse_row
 from counter.crdt.slots import Slot
 from counter.crdt.table import Row, Vector
-from counter.errors import DataFileError
+from counter.errors import ConfigError, DataFileError
 
 APPLICATION_ID = 0x436E7472  # "Cntr"
 FORMAT = 6  # 3.x wrote 5
@@ -91,11 +91,11 @@ def _check_header(path: str) -> None:
     is_ours = magic == b"SQLite format 3\0" and application_id == APPLICATION_ID
     if (is_ours and version < FORMAT) or header.startswith(b'{"format"'):
         advice = "export its counts with that version, as docs/guides/migrating.md explains"
-        raise DataFileError(f"{path} is from version 3 or earlier; {advice}", exit_status=2)
+        raise ConfigError(f"{path} is from version 3 or earlier; {advice}")
     if not is_ours:
         raise DataFileError(f"{path} is damaged or is not a data file; give --data another file")
     if version > FORMAT:
-        raise DataFileError(f"{path} is from a later version; upgrade this node", exit_status=2)
+        raise ConfigError(f"{path} is from a later version; upgrade this node")
 
 
 def claim(path: str) -> sqlite3.Connection:

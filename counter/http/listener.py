@@ -24,7 +24,7 @@ from counter.config import Config
 from counter.errors import ConfigError
 from counter.http.connections import FULL, REAP_INTERVAL_S, ConnectionTable
 from counter.http.handler import ClientHandler, PeerHandler, RequestHandler, refuse
-from counter.process.addresses import join_address
+from counter.process.system import join_address
 
 BATCH_SIZE = 64
 OUT_OF_RESOURCES = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}

@@ -30,7 +30,7 @@ def compile_pattern(text: str) -> re.Pattern[str]:
     return re.compile(regex + rest + (f"@{width}" if at_sign else "(@.*)?"))
 
 
-def group(snapshots: list[Snapshot], pattern: str, by: str) -> dict[str, list[Snapshot]]:
+def group(snapshots: list[Snapshot], pattern: str, by: str) -> list[tuple[str, list[Snapshot]]]:
     """Group the counters that match a pattern by some segments, such as "2,3". Raises Invalid."""
     if not POSITIONS.fullmatch(by):
         raise Invalid("by takes the positions of segments, counted from 1, such as 2 or 2,3")
@@ -45,4 +45,4 @@ def group(snapshots: list[Snapshot], pattern: str, by: str) -> dict[str, list[Sn
         if len(own) > len(shared) and len(shared) - 1 in positions:
             segments.append("*")  # orders/* is another group than orders
         groups["/".join(segments) + at_sign + width].append(snapshot)
-    return groups
+    return sorted(groups.items())

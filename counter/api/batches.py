@@ -14,10 +14,9 @@ object with bounds; see store/bounds.py.
 """
 
 from counter.api.concerns import CONFIRMATION
-from counter.api.monitor import Monitor
 from counter.api.params import MAX_BATCH, Query, check_integer, parse_json, parse_time
 from counter.api.reads import describe_accuracy
-from counter.api.router import Request
+from counter.api.router import Monitor, Request
 from counter.api.writes import AT_NEEDS_WINDOWS, CHANGE, Action, Writer, has_windows, render_result
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response

@@ -1,1 +1,0 @@
-"""The handlers, apart from the two in counter_server.py. Each file can be read alone."""
