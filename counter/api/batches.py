@@ -17,12 +17,12 @@ from counter.api.concerns import CONFIRMATION
 from counter.api.params import MAX_BATCH, Query, check_integer, parse_json, parse_time
 from counter.api.reads import describe_accuracy
 from counter.api.router import Monitor, Request
-from counter.api.writes import AT_NEEDS_WINDOWS, CHANGE, Action, Writer, has_windows, render_result
+from counter.api.writes import AT_NEEDS_WINDOWS, CHANGE, Writer, has_windows, render_result
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
 from counter.model.calendars import Calendar, Span
 from counter.model.names import PLAIN, parse_name
-from counter.store.operations import Entry
+from counter.store.operations import Action, Entry
 
 BATCH = ("at", "mode", "dry_run", *CONFIRMATION)  # its query parameters
 
@@ -60,8 +60,7 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
         writer.store.check(write)
         return json_response(fields)
 
-    change = writer.store.reset if is_reset else writer.store.increment
-    result, confirmation = writer.apply(change, write, request.query)
+    result, confirmation = writer.apply(write, request.query)
     names = [entry.name.text for entry in write.entries]
     counts = dict(zip(names, result.counts, strict=True))
     fields |= {"counts": counts, **describe_accuracy(counts.items())}

@@ -24,7 +24,6 @@ import requests
 import urllib3
 from requests.adapters import HTTPAdapter
 
-from counter.cluster import schema
 from counter.cluster.signing import PROTOCOL, REQUEST, RESPONSE, ExchangeKey, Signer
 from counter.config import Config
 from counter.crdt import decoding
@@ -106,7 +105,7 @@ class Message(NamedTuple):
         documents = map(json.loads, lines)
         try:
             fields, row_count = next(documents, [None, 0])
-            message: Message = schema.parse(Message, fields)
+            message: Message = decoding.parse(Message, fields)
             rows = list(_parse_rows(chain.from_iterable(documents), message.vector))
             if len(rows) != row_count:
                 raise ValueError(f"it has {len(rows)} of its {row_count!a:.20} rows")

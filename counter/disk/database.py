@@ -15,9 +15,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
-from counter.cluster import schema
 from counter.cluster.rpc import Member
-from counter.crdt.decoding import parse_row
+from counter.crdt.decoding import parse, parse_row
 from counter.crdt.slots import Slot
 from counter.crdt.table import Row, Vector
 from counter.errors import ConfigError, DataFileError
@@ -132,7 +131,7 @@ def read_meta(db: sqlite3.Connection) -> Meta | None:
     if db.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
         raise ValueError("malformed database")
     [columns] = db.execute("SELECT * FROM meta")
-    return cast(Meta, schema.parse(Meta, _from_columns(*columns)))
+    return cast(Meta, parse(Meta, _from_columns(*columns)))
 
 
 def load(path: str, locking_mode: str = "NORMAL") -> tuple[Meta | None, list[Row]]:

@@ -11,10 +11,9 @@ from io import BufferedReader
 from typing import Any
 
 from counter.errors import Invalid, Reason, Rejected
-from counter.http import parsing
+from counter.http import exchange
 from counter.http.connections import CLIENT_TIMEOUT_S, LINGER_S, ConnectionTable
-from counter.http.exchange import HttpRequest, Response, error_response
-from counter.http.parsing import BLOCK_BYTES
+from counter.http.exchange import BLOCK_BYTES, HttpRequest, Response, error_response
 
 MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a limit on its lines
 STREAM_PAUSE_S = 0.1
@@ -90,16 +89,16 @@ class RequestHandler(BaseHTTPRequestHandler):
             if arrived.startswith(TLS_HANDSHAKE):
                 raise Invalid("this port speaks HTTP, not HTTPS")
             self._table.wait(self.connection, CLIENT_TIMEOUT_S)  # for the rest of the head
-        line = self.rfile.readline(parsing.MAX_LINE_BYTES + 1)
+        line = self.rfile.readline(exchange.MAX_LINE_BYTES + 1)
         if line == b"\r\n":  # some clients send one after a body
-            line = self.rfile.readline(parsing.MAX_LINE_BYTES + 1)
-        self._respond(parsing.read_head(line, self.rfile))
+            line = self.rfile.readline(exchange.MAX_LINE_BYTES + 1)
+        self._respond(exchange.read_head(line, self.rfile))
 
     def _respond(self, request: HttpRequest) -> None:
         """Pass a request to its handler, and send the response."""
         if request.method not in METHODS:
             raise Rejected(Reason.UNKNOWN_METHOD, f"unsupported method {request.method}")
-        length = parsing.body_length(request)
+        length = exchange.body_length(request)
         if request.target.startswith(PEER_PREFIX):
             body = self._read_body(request, length, limit=math.inf)
             response = self._serve_peer(request, body)
@@ -116,7 +115,7 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def _read_body(self, request: HttpRequest, length: int | None, limit: float) -> Iterator[bytes]:
         """Yield the body in blocks. After the last one, the connection counts as working."""
-        blocks = parsing.read_body(self.rfile, length, limit)
+        blocks = exchange.read_body(self.rfile, length, limit)
         self._table.wait(self.connection, CLIENT_TIMEOUT_S)
         if length != 0 and request.headers.get("expect", "").lower() == "100-continue":
             self.connection.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
