@@ -12,7 +12,7 @@ from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import MAX_SEQ, new_id
 from counter.errors import PeerError, Reason, Rejected
-from counter.model.retention import Policy
+from counter.model.windows import Policy
 from counter.process.threads import Runtime
 from counter_server import build_node, internal_routes
 from tests.cluster.fakes import ManualClock, new_member, new_message, serve

@@ -13,18 +13,17 @@ object with bounds; see store/bounds.py.
 `mode=set` replaces counts instead of adding to them, and `dry_run=true` changes nothing.
 """
 
-from counter.api.concerns import CONFIRMATION
 from counter.api.params import MAX_BATCH, Query, check_integer, parse_json, parse_time
 from counter.api.reads import describe_accuracy
 from counter.api.router import Monitor, Request
-from counter.api.writes import AT_NEEDS_WINDOWS, CHANGE, Writer, has_windows, render_result
+from counter.api.writes import CHANGE, CONCERN, Writer, render_result, require_windows
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
-from counter.model.calendars import Calendar, Span
 from counter.model.names import PLAIN, parse_name
+from counter.model.windows import Calendar, Span
 from counter.store.operations import Action, Entry
 
-BATCH = ("at", "mode", "dry_run", *CONFIRMATION)  # its query parameters
+BATCH = ("at", "mode", "dry_run", *CONCERN)  # its query parameters
 
 Item = tuple[str, object, object]  # the name, time and value of an entry, before they are checked
 
@@ -40,8 +39,8 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     if not is_lenient:
         for rejection in rejections.values():
             raise rejection
-    if "at" in request.query and not rejections and not has_windows(entries.values()):
-        raise Invalid(AT_NEEDS_WINDOWS)
+    if "at" in request.query and not rejections:
+        require_windows(entry.name for entry in entries.values())
     action = Action.RESET if is_reset else Action.INCREMENT
     write = writer.new_write(request, action, list(entries.values()), now)
     write.is_batch = True
@@ -60,11 +59,11 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
         writer.store.check(write)
         return json_response(fields)
 
-    result, confirmation = writer.apply(write, request.query)
+    result = writer.apply(write, request.query)
     names = [entry.name.text for entry in write.entries]
     counts = dict(zip(names, result.counts, strict=True))
     fields |= {"counts": counts, **describe_accuracy(counts.items())}
-    return render_result(encode_json(fields)[1:-1], result, confirmation)  # without the braces
+    return render_result(encode_json(fields)[1:-1], result)  # without the braces
 
 
 def _parse_entries(

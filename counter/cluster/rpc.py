@@ -29,7 +29,7 @@ from counter.config import Config
 from counter.crdt import decoding
 from counter.crdt.table import Row, Vector, covers
 from counter.errors import Invalid, PeerError, PeerRefused, Rejected
-from counter.model.retention import MAX_KEEP_RULES, Rule
+from counter.model.windows import MAX_KEEP_RULES, Rule
 from counter.process.system import split_address
 
 HEARTBEAT = "/internal/heartbeat"

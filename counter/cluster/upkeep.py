@@ -21,7 +21,7 @@ from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import covers
 from counter.model.names import parse_name
-from counter.model.retention import Policy
+from counter.model.windows import Policy
 from counter.process.system import Clock
 from counter.store.store import Store
 

@@ -13,9 +13,8 @@ node that wrote one while it was alone has asked nobody, and so the others may r
 from counter.crdt.slots import Cutoff
 from counter.crdt.table import Table
 from counter.errors import Reason, Rejected
-from counter.model.calendars import Calendar
 from counter.model.names import PLAIN, Width, parse_width
-from counter.model.retention import Policy, Scope
+from counter.model.windows import Calendar, Policy, Scope
 
 
 class Cutoffs:

@@ -21,6 +21,7 @@ MAX_LINE_BYTES = 8 * 1024
 MAX_HEADER_BYTES = 32 * 1024  # for all of them
 MAX_CHUNK_LINE_BYTES = 256
 BLOCK_BYTES = 64 * 1024
+STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}" for status in HTTPStatus}
 
 TOKEN = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 REQUEST_LINE = re.compile(rf"({TOKEN}) ([!-~\x80-\xff]+) HTTP/(1\.[01])\r\n")
@@ -79,6 +80,22 @@ def error_response(rejected: Rejected) -> Response:
     if rejected.reason is Reason.TOKEN_MISSING:
         response.headers["WWW-Authenticate"] = "Bearer"
     return response
+
+
+def format_head(response: Response, framing: str) -> bytes:
+    """Return a status line and headers, given those that say where the body ends."""
+    head = f"{STATUS_LINES[response.status]}\r\nContent-Type: {response.content_type}\r\n{framing}"
+    for name, value in response.headers.items():
+        head += f"{name}: {value}\r\n"
+    return f"{head}Cache-Control: no-store\r\n\r\n".encode("latin-1")
+
+
+def format_refusal(rejected: Rejected) -> bytes:
+    """Return the whole of a response after which the connection is closed."""
+    response = error_response(rejected)
+    assert isinstance(response.body, bytes)
+    framing = f"Connection: close\r\nContent-Length: {len(response.body)}\r\n"
+    return format_head(response, framing) + response.body
 
 
 def read_head(request_line: bytes, file: BufferedIOBase) -> HttpRequest:

@@ -5,7 +5,6 @@ import math
 import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from io import BufferedReader
 from typing import Any
@@ -13,7 +12,7 @@ from typing import Any
 from counter.errors import Invalid, Reason, Rejected
 from counter.http import exchange
 from counter.http.connections import CLIENT_TIMEOUT_S, LINGER_S, ConnectionTable
-from counter.http.exchange import BLOCK_BYTES, HttpRequest, Response, error_response
+from counter.http.exchange import BLOCK_BYTES, HttpRequest, Response
 
 MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a limit on its lines
 STREAM_PAUSE_S = 0.1
@@ -23,33 +22,9 @@ METHODS = {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 PEER_PREFIX = "/internal/"
 PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
 TLS_HANDSHAKE = b"\x16"  # its first byte
-STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}" for status in HTTPStatus}
 
 ClientHandler = Callable[[HttpRequest], Response]  # is given a complete request
 PeerHandler = Callable[[HttpRequest, Iterator[bytes]], Response]  # reads the body to its end
-
-
-def _format_head(response: Response, framing: str) -> bytes:
-    head = f"{STATUS_LINES[response.status]}\r\nContent-Type: {response.content_type}\r\n{framing}"
-    for name, value in response.headers.items():
-        head += f"{name}: {value}\r\n"
-    return f"{head}Cache-Control: no-store\r\n\r\n".encode("latin-1")
-
-
-def _format_refusal(rejected: Rejected) -> bytes:
-    """Return the whole of a response after which the connection is closed."""
-    response = error_response(rejected)
-    assert isinstance(response.body, bytes)
-    framing = f"Connection: close\r\nContent-Length: {len(response.body)}\r\n"
-    return _format_head(response, framing) + response.body
-
-
-def refuse(connection: socket.socket, rejected: Rejected) -> None:
-    """Tell a new connection that there is no room, if that takes no waiting, and close it."""
-    with connection, contextlib.suppress(OSError):
-        connection.setblocking(False)
-        connection.send(_format_refusal(rejected))
-        connection.recv(BLOCK_BYTES)  # closing with unread input would lose the response
 
 
 class RequestHandler(BaseHTTPRequestHandler):
@@ -76,7 +51,7 @@ class RequestHandler(BaseHTTPRequestHandler):
             try:
                 super().handle()
             except Rejected as rejected:
-                self._send(_format_refusal(rejected))
+                self._send(exchange.format_refusal(rejected))
                 self._linger()
 
     def handle_one_request(self) -> None:
@@ -143,7 +118,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         framing = "Connection: close\r\n" if self.close_connection else "Connection: keep-alive\r\n"
         if response.status != 204:
             framing += f"Content-Length: {len(body)}\r\n"
-        head = _format_head(response, framing)
+        head = exchange.format_head(response, framing)
         self._table.finish_request(self.connection)
         self.connection.sendall(head if request.method == "HEAD" else head + body)
 
@@ -152,7 +127,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         self._table.streams.add(self.connection)
         is_chunked = request.version == "1.1"  # so that a client notices if it is cut short
         framing = "Transfer-Encoding: chunked\r\n" if is_chunked else ""
-        self._send(_format_head(response, f"Connection: close\r\n{framing}"))
+        self._send(exchange.format_head(response, f"Connection: close\r\n{framing}"))
         if request.method == "HEAD":
             return
         self._table.work(self.connection)

@@ -44,6 +44,6 @@ def test_warning_ends_when_the_rejections_do():
     monitor = Monitor(clock)
     monitor.record_rejection(Rejected(Reason.COUNTERS_FULL, "full", option="--max-counters"))
     clock.monotonic.return_value = WARNING_S - 1
-    assert monitor.limit_warnings() == {"--max-counters": "full"}
+    assert monitor.limit_warning() == "full"
     clock.monotonic.return_value = WARNING_S + 1
-    assert monitor.limit_warnings() == {}
+    assert monitor.limit_warning() is None

@@ -80,23 +80,22 @@ def test_some_paths_need_no_token(node):
     assert node.options("/increment").status_code == 204
 
 
-def test_metrics_require_a_token_only_for_counter_values(node):
+def test_metrics_need_no_token_and_name_no_counter(node):
     node.post("/increment/visits", headers=bearer("writer"))
     assert "counter_counters 1\n" in node.get("/metrics").text
     assert "visits" not in node.get("/metrics").text
-    assert "visits" in node.get("/metrics", headers=bearer("reader")).text
 
 
 @pytest.fixture
 def reloadable(token_file):
     """A node's client, and a function that does what SIGHUP would."""
-    with running(Config(port=0, token_file=str(token_file))) as started:
+    with running(Config(port=0, token_file=str(token_file))) as (_, server, reloaders):
 
         def reload():
-            for reloader in started.reloaders:
+            for reloader in reloaders:
                 reloader()
 
-        with Client(f"127.0.0.1:{started.server.server_port}") as node:
+        with Client(f"127.0.0.1:{server.server_port}") as node:
             yield node, reload
 
 

@@ -9,7 +9,7 @@ from counter.crdt import blocks
 from counter.crdt.slots import Shard
 from counter.crdt.table import Row, new_id
 from counter.errors import Invalid, PeerError, PeerRefused
-from counter.model.retention import MAX_KEEP_RULES
+from counter.model.windows import MAX_KEEP_RULES
 from peers import new_plain_session
 from replication import new_retry_session
 from tests.cluster.fakes import new_member, new_message, serve

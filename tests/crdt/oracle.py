@@ -12,7 +12,7 @@ wrong. To tell, each operation has its own hexadecimal digit in the count.
 
 import json
 import random
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from unittest import mock
 
 from counter.config import Config
@@ -20,9 +20,10 @@ from counter.crdt import blocks, decoding, ownership
 from counter.crdt.idempotency import Key
 from counter.crdt.slots import Baseline, ResetShard, Shard, Undo
 from counter.crdt.table import Delta, WriteId, covers
-from counter.model.retention import Policy
+from counter.model.windows import Policy
+from counter.store.operations import Action
 from counter.store.store import Store
-from tests.helpers import NOW, count, new_write
+from tests.helpers import NOW, count, delete, new_write
 
 COUNTERS = ["a", "b", "w@1m", "x/w@1m"]
 POLICIES = [["@1m=1"], ["@1m=4"], ["@1m=1", "x/@1m=3"], ["@1m=3", "x/@1m=1"]]
@@ -169,7 +170,7 @@ class Schedule:
         amount = self.new_amount()
         write = new_write(node.store, dict.fromkeys(counters, amount), now=self.now, at=at)
         write.key = key and Key(key, "same", ttl_s=10_000)
-        result = node.store.increment(write)
+        result = node.store.apply(write)
         assert result.is_replay == any(key and op.key == key for op in node.operations)
         if not result.is_replay:
             node.operations |= {Operation(result.id, targets_of(write), amount, key)}
@@ -177,13 +178,13 @@ class Schedule:
     def reset(self, node, other):
         value = self.random.choice([0, self.new_amount()])
         write = new_write(node.store, {self.random.choice(self.counters): value}, now=self.now)
-        result = node.store.reset(write)
+        result = node.store.apply(replace(write, action=Action.RESET))
         assert result.counts == [value]
         node.operations |= {Operation(result.id, targets_of(write), value, seen=node.operations)}
 
     def delete(self, node, other, counter=None):
         counter = counter or self.random.choice(self.counters)
-        result = node.store.delete(new_write(node.store, {counter: 0}, now=self.now))
+        result = delete(node.store, counter, now=self.now)
         all_targets = frozenset().union(*(op.targets for op in node.operations))
         targets = frozenset((name, window) for name, window in all_targets if name == counter)
         node.operations |= {Operation(result.id, targets, 0, seen=node.operations)}

@@ -4,6 +4,7 @@ import pytest
 
 from counter.crdt.idempotency import Key
 from counter.model.names import DAY_S
+from counter.store.operations import Action
 from tests.helpers import (
     HOUR,
     NOW,
@@ -67,7 +68,8 @@ def test_a_reset_leaves_the_other_windows_of_the_block():
 
 def test_two_values_for_one_window_add_up():
     store = new_store()
-    assert store.reset(new_write(store, {"w@1h": 1, "w@60m": 2})).counts == [3, 3]
+    write = new_write(store, {"w@1h": 1, "w@60m": 2}, action=Action.RESET)
+    assert store.apply(write).counts == [3, 3]
 
 
 def test_deleting_frees_a_name_and_spares_concurrent_increments():
@@ -83,7 +85,7 @@ def test_deleting_frees_a_name_and_spares_concurrent_increments():
 
 def test_deleted_counter_is_unlisted_until_it_is_incremented():
     store, peer = new_store(), new_store()
-    store.increment(new_write(store, {"a": 5, "b": 1, "zero": 1}))
+    store.apply(new_write(store, {"a": 5, "b": 1, "zero": 1}))
     add(store, "zero", -1)
     reset(store, "a")
     send(store, peer)

@@ -9,7 +9,7 @@ import sqlite3
 import pytest
 
 from counter.disk import database
-from counter.errors import DataFileError
+from counter.errors import ConfigError, DataFileError
 from tests.disk.files import (
     dump,
     fill,
@@ -88,9 +88,8 @@ def test_kill_during_file_creation_is_harmless(path, tmp_path):
 def test_file_that_was_written_with_other_options_is_refused(path, options, message):
     save(path, new_store(), **options)
     before = read_folder(path.parent)
-    with pytest.raises(DataFileError, match=message) as caught:
+    with pytest.raises(ConfigError, match=message):
         load(path)
-    assert caught.value.exit_status == 2
     assert read_folder(path.parent) == before
 
 

@@ -12,7 +12,7 @@ from counter.cluster.rpc import Member
 from counter.crdt.table import new_id
 from counter.disk.database import back_up
 from counter.errors import DataFileError
-from counter.model.retention import Policy
+from counter.model.windows import Policy
 from tests.disk.files import (
     collect_garbage,
     dump,

@@ -5,8 +5,8 @@ from datetime import datetime
 import pytest
 
 from counter.errors import Invalid
-from counter.model.calendars import Calendar, Span, last_window
 from counter.model.names import parse_width
+from counter.model.windows import Calendar, Span, last_window
 
 DAY = parse_width("1d")
 

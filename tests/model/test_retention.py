@@ -3,7 +3,7 @@
 import pytest
 
 from counter.model.names import parse_width, width_of
-from counter.model.retention import Policy, Scope, longest_keeps
+from counter.model.windows import Policy, Scope, longest_keeps
 
 
 def keep(counter, *rules):

@@ -27,8 +27,8 @@ from counter.config import Config
 from counter.crdt.table import WriteId
 from counter.disk import database
 from counter.errors import PeerError
-from counter.http.exchange import HttpRequest, Response
-from counter.model.retention import Rule, longest_keeps
+from counter.http.exchange import HttpRequest
+from counter.model.windows import Rule, longest_keeps
 from counter.process.threads import Runtime, Threads
 from counter.store.operations import Result
 from tests.helpers import count, new_write
@@ -58,12 +58,11 @@ class Reply:
 
 @dataclass
 class ServerWithoutPort:
-    """Stands in for CounterServer, and keeps the handlers that it is given."""
+    """Stands in for CounterServer, and keeps the handler that it is given."""
 
     config: Config
     connections: object
-    handle: Callable[[HttpRequest], Response]
-    handle_peer: object
+    handler: partial
 
     def serve_forever(self, poll_interval: float) -> None:
         pass
@@ -89,11 +88,11 @@ class Node(Process):
         with self._as_current_process():
             self.app = counter_server.build_node(config, Signer(config), self._post, runtime)
             self.store, self.peers, self.id = self.app.store, self.app.peers, self.app.peers.own.id
-            self.store._apply = partial(_apply_and_report, self.store._apply)
+            self.store.apply = partial(_apply_and_report, self.store.apply)
             self.handlers = counter_server.internal_routes(self.app)
             with mock.patch("counter_server.CounterServer", ServerWithoutPort):
                 server = counter_server.build_server(self.app, None, Tokens(None))
-            self._handle = server.handle
+            self._handle = server.handler.args[0]
             self.app.gossip.start(config.port)
             counter_server.start_threads(self.app, server)
 
@@ -125,7 +124,7 @@ class Node(Process):
         return self.increment_many({name: amount})
 
     def increment_many(self, amounts: dict[str, int]) -> WriteId:
-        result = self.store.increment(new_write(self.store, amounts, now=self.now()))
+        result = self.store.apply(new_write(self.store, amounts, now=self.now()))
         self.app.replicator.push_soon()
         return result.id
 
@@ -283,7 +282,7 @@ def isolated_from_the_system(network: "Network") -> Iterator[None]:
         "counter.disk.database.SETTINGS": f"{database.SETTINGS} PRAGMA synchronous = OFF;",
         "os.fsync": lambda _descriptor: None,
         # Upkeep calls these pure functions again and again with the same arguments.
-        "counter.model.retention.Rule.parse": cache(Rule.parse),
+        "counter.model.windows.Rule.parse": cache(Rule.parse),
         "counter.store.garbage.longest_keeps": cache(longest_keeps),
         "counter.process.system.resolve": network.resolve,
         "counter.process.system.local_host_towards": lambda _: current_node().address.split(":")[0],

@@ -15,7 +15,7 @@ from counter.crdt.idempotency import IdempotencyRecords
 from counter.crdt.resets import Corrections
 from counter.crdt.table import Table
 from counter.disk.datafile import DataFile
-from counter.model.calendars import Calendar
+from counter.model.windows import Calendar
 from counter.store.garbage import GarbageCollector
 from peers import PeerTable
 from replication import Replicator

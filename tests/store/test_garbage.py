@@ -7,7 +7,7 @@ import pytest
 from counter.crdt.idempotency import Key
 from counter.errors import Reason
 from counter.model.names import DAY_S, parse_width
-from counter.model.retention import Policy
+from counter.model.windows import Policy
 from tests.helpers import (
     HOUR,
     NOW,
