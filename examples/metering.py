@@ -19,24 +19,23 @@ from rq import Queue, Retry, Worker
 counters = Counters()
 
 
-def record_usage(event_id: str, customer: str, meters: dict[str, int], at: datetime) -> None:
-    """Add an event's meters to the customer's usage for the month in which it happened.
+def record_usage(event_id: str, customer: str, model: str, tokens: int, at: datetime) -> None:
+    """Add an event's tokens to the customer's usage for the month in which it happened.
 
     The event id is the idempotency key, so a redelivery within a day is not counted again. The
     job succeeds only once the usage is on disk.
     """
-    # The slash after the customer keeps the prefix of customer-1 from matching customer-10.
-    amounts = {f"usage/{customer}/{meter}@1mo": amount for meter, amount in meters.items()}
-    counters.increment_many(amounts, at=at, key=event_id, key_ttl=86_400, durable=True)
+    name = f"tokens/{customer}/{model}@1mo"
+    counters.increment(name, tokens, at=at, key=event_id, key_ttl=86_400, durable=True)
 
 
 def main() -> None:
     now = datetime.now(timezone.utc)
     last_month = now.replace(day=1) - timedelta(days=1)
-    usage = (str(uuid4()), "acme", {"tokens": 1200, "images": 0}, now)
-    late_usage = (str(uuid4()), "acme", {"tokens": 900, "images": 3}, last_month)
-    refund = (str(uuid4()), "acme", {"tokens": -200}, last_month)
-    other_usage = (str(uuid4()), "bolt", {"tokens": 50, "images": 0}, last_month)
+    usage = (str(uuid4()), "acme", "large", 1200, now)
+    late_usage = (str(uuid4()), "acme", "large", 900, last_month)
+    refund = (str(uuid4()), "acme", "large", -200, last_month)
+    other_usage = (str(uuid4()), "bolt", "small", 50, last_month)
 
     redis = Redis.from_url(os.environ.get("REDIS_URL", "redis://localhost"))
     queue = Queue("metering", connection=redis)
@@ -46,10 +45,10 @@ def main() -> None:
 
     print(f"Invoices for {last_month:%B %Y}")
     # `fresh` makes the report include the usage that every node has counted, or fail.
-    for name, amount in counters.counts("usage/", at=last_month, fresh=True):
-        _, customer, meter = name.partition("@")[0].split("/")
-        print(f"{customer}: {amount:,} {meter}")
-    print(f"Acme this month so far: {counters.count('usage/acme/tokens@1mo'):,} tokens")
+    for name, amount in counters.counts("tokens/", at=last_month, fresh=True):
+        _, customer, model = name.partition("@")[0].split("/")
+        print(f"{customer}: {amount:,} tokens of the {model} model")
+    print(f"Acme this month so far: {counters.sum('tokens/acme/').total:,} tokens")
 
 
 if __name__ == "__main__":

@@ -20,12 +20,25 @@ from .transport.clock import ClusterClock
 from .transport.failover import Failover
 from .transport.node import Key, Request, Response
 from .transport.settings import Settings
-from .values import Count, ReadOptions, Receipt, Row, Sum, Time, Window, WriteOptions
+from .values import (
+    AnyRow,
+    Bounded,
+    Count,
+    ReadOptions,
+    Receipt,
+    ReportOptions,
+    Row,
+    Sum,
+    Time,
+    Window,
+    WriteOptions,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack  # in `typing` from Python 3.11
 
 PAGE_SIZE = 1000
+MAX_EXACT = 10_000  # a larger unique count is an estimate
 MIN_KEY_TTL_S = 60.0
 MAX_SERVER_WAIT_S = 60.0
 RECONNECT_DELAY_S = 1.0
@@ -110,21 +123,37 @@ class Counters:
         request = _for_counter(name, "POST", "/increment", amount=amount, min=min, max=max, at=at)
         return _count(self._write(request, **options))
 
+    def add_member(
+        self, name: str, member: str, *, at: Time | None = None, **options: "Unpack[WriteOptions]"
+    ) -> Count:
+        """Add a member to a counter such as "users@1d:unique", and return its window's count.
+
+        Adding a member twice does no harm, so this sends no idempotency key unless you give one.
+        """
+        request = _for_counter(name, "POST", "/increment", at=at)
+        request.body = json.dumps({"member": member}).encode()  # a URL might end up in a log
+        return _count(self._write(request, **(WriteOptions(key="") | options)))
+
     def increment_many(
         self,
-        amounts: Mapping[str, int],
+        amounts: Mapping[str, int | Bounded | str | list[str]],
         *,
         at: Time | None = None,
         **options: "Unpack[WriteOptions]",
     ) -> dict[str, int]:
-        """Add {name: amount} to up to 1,000 counters atomically, and return their new values.
+        """Change up to 1,000 counters atomically, and return their new values.
 
-        The batch goes to the node of the name that sorts first.
+        Each name has an amount, or one with bounds such as {"amount": -30, "min": 0}, or the
+        members to add. If any bound would be crossed, this raises `OutOfBounds` and counts nothing.
+
+        The batch goes to the node of the first name that has bounds, so put the widest limit first.
+        Without bounds, it goes to the node of the name that sorts first.
         """
         body = json.dumps(dict(amounts)).encode()
-        first = min(amounts, default="")
+        bounded = [name for name, amount in amounts.items() if isinstance(amount, Mapping)]
+        first = bounded[0] if bounded else min(amounts, default="")
         request = Request("POST", "/increments", {"at": at}, name=first, body=body)
-        return dict(self._write(request, **options).fields["counts"])
+        return _counts(self._write(request, **options).fields)
 
     def reset(
         self, name: str, to: int = 0, *, at: Time | None = None, **options: "Unpack[WriteOptions]"
@@ -138,7 +167,7 @@ class Counters:
 
     def write_rows(
         self,
-        rows: Sequence[Row],
+        rows: Sequence[AnyRow],
         *,
         replace: bool = False,
         dry_run: bool = False,
@@ -178,10 +207,10 @@ class Counters:
 
     # Reads of one counter
 
-    def count(self, name: str = "default", **options: "Unpack[ReadOptions]") -> int:
-        """Return a counter's value, its current window's, or its sum over a period."""
+    def count(self, name: str = "default", **options: "Unpack[ReadOptions]") -> Count:
+        """Return a counter's value, its current window's, or its total over a period."""
         fields = self._read(_for_counter(name, "GET", "/count"), **options).fields
-        return int(fields["total"] if "total" in fields else fields["count"])
+        return _to_count(fields["total"] if "total" in fields else fields["count"], fields)
 
     def windows(self, name: str, **options: "Unpack[ReadOptions]") -> list[tuple[datetime, int]]:
         """Return (start, count) for each window in a period, by default all, oldest first."""
@@ -220,57 +249,46 @@ class Counters:
                         return
                     yield event["count"]
 
-    # Reports on all counters with a prefix. `window` selects one width, such as "1d", or with
-    # "none" the plain counters. A report that cannot be exact raises Refused.
+    # Reports on all counters with a prefix; see `ReportOptions`. One that would be incomplete
+    # raises Refused. A total of unique counters is the size of their union.
 
     def top(
-        self,
-        prefix: str = "",
-        limit: int = 10,
-        *,
-        window: str | None = None,
-        **options: "Unpack[ReadOptions]",
+        self, prefix: str = "", limit: int = 10, **options: "Unpack[ReportOptions]"
     ) -> list[tuple[str, int]]:
         """Return (name, count) for the largest counters with a prefix, up to 1,000."""
-        request = _for_report("/counts", prefix, window, order="value", limit=limit)
-        return list(self._read(request, **options).fields["counts"].items())
+        response = self._report("/counts", prefix, options, order="value", limit=limit)
+        return list(_counts(response.fields).items())
 
     def counts(
-        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
+        self, prefix: str = "", **options: "Unpack[ReportOptions]"
     ) -> Iterator[tuple[str, int]]:
         """Yield (name, count) for every counter with a prefix, by name, a page at a time."""
         start = None
         while True:
-            request = _for_report("/counts", prefix, window, start=start, limit=PAGE_SIZE)
-            page = self._read(request, **options).fields
-            yield from page["counts"].items()
+            page = self._report("/counts", prefix, options, start=start, limit=PAGE_SIZE).fields
+            yield from _counts(page).items()
             start = page["next"]
             if start is None:
                 return
 
-    def sum(
-        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
-    ) -> Sum:
+    def sum(self, prefix: str = "", **options: "Unpack[ReportOptions]") -> Sum:
         """Add up the counters with a prefix, in total and window by window."""
-        fields = self._read(_for_report("/sum", prefix, window), **options).fields
-        return Sum(fields["total"], fields["counters"], _windows(fields["windows"]))
+        fields = self._report("/sum", prefix, options).fields
+        total = _to_count(fields["total"], fields)
+        return Sum(total, fields["counters"], _windows(fields["windows"]))
 
-    def rows(
-        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
-    ) -> Iterator[Row]:
+    def rows(self, prefix: str = "", **options: "Unpack[ReportOptions]") -> Iterator[Row]:
         """Yield (name, start, count) for each written window, all from one moment."""
-        lines = csv.reader(io.StringIO(self.export(prefix, window=window, **options)))
-        next(lines)  # the header
-        for cell, start, count in lines:
-            at = values.parse_time(start) if start else None
-            yield Row(values.unescape_formulas(cell), at, int(count))
+        for line in csv.DictReader(io.StringIO(self.export(prefix, **options))):
+            at = values.parse_time(line["start"]) if line["start"] else None
+            yield Row(values.unescape_formulas(line["name"]), at, int(line["count"]))
 
-    def export(
-        self, prefix: str = "", *, window: str | None = None, **options: "Unpack[ReadOptions]"
-    ) -> str:
-        """Return `rows` as CSV. A download that is cut short is retried, never returned."""
-        request = _for_report("/counts", prefix, window, format="csv")
-        return self._read(request, **options).http.data.decode()
+    def export(self, prefix: str = "", **options: "Unpack[ReportOptions]") -> str:
+        """Return `rows` as CSV. A download that is cut short is retried, never returned.
+
+        Of a unique counter, it has the counts but not the members, and an extra column `exact`.
+        """
+        return self._report("/counts", prefix, options, format="csv").http.data.decode()
 
     # The nodes
 
@@ -353,6 +371,12 @@ class Counters:
             request.query |= {"fresh": fresh, "after": after, "timeout": wait}
         return self._failover.send(request, deadline)
 
+    def _report(self, path: str, prefix: str, options: Mapping[str, Any], **query: Any) -> Response:
+        rest = dict(options)
+        query |= {name: rest.pop(name, None) for name in ("window", "match", "by")}
+        query["prefix"] = prefix or None
+        return self._read(Request("GET", path, query, name=prefix, is_report=True), **rest)
+
     def _server_wait(self, request: Request, deadline: float) -> float:
         """Return how long a node may wait for its peers, and still respond before we move on."""
         timeout = self._failover.attempt_timeout(request, deadline, len(self._failover.nodes))
@@ -365,15 +389,22 @@ def _for_counter(name: str, method: str, path: str, **query: Any) -> Request:
     return Request(method, f"{path}/{quote(name, safe='', errors='surrogateescape')}", query, name)
 
 
-def _for_report(path: str, prefix: str, window: str | None, **query: Any) -> Request:
-    query |= {"prefix": prefix, "window": window}
-    return Request("GET", path, query, name=prefix, is_report=True)
+def _to_count(value: int, fields: Mapping[str, Any]) -> Count:
+    count = Count(value)
+    count.exact = fields.get("exact", True) or value <= MAX_EXACT
+    return count
+
+
+def _counts(fields: Mapping[str, Any]) -> dict[str, int]:
+    counts = fields["counts"].items()
+    return {name: _to_count(n, fields) if name.endswith(":unique") else n for name, n in counts}
 
 
 def _count(response: Response) -> Count:
-    count = Count(response.fields.get("count", 0))  # a token that may only count gets no value
-    count.id = response.fields.get("id", "")
-    count.acks = response.fields.get("acks", 1)
+    fields = response.fields
+    count = _to_count(fields.get("count", 0), fields)  # a token that may only count gets no value
+    count.id = fields.get("id", "")
+    count.acks = fields.get("acks", 1)
     count.replayed = response.is_replay
     return count
 

@@ -199,7 +199,8 @@ def diagnose(request: Request, response: Response) -> CounterError | None:
     elif status == 408 or (status == 503 and is_from_node):
         error = Unreachable(detail)
     elif problem == "/problems/out-of-bounds":
-        error = OutOfBounds(detail)
+        error = OutOfBounds(f"{fields.get('name')}: {detail}")
+        error.name = fields.get("name", "")
     elif 300 <= status < 500 or status == 507 or problem == "/problems/peers-dead":
         error = Refused(detail)
     else:

@@ -1,0 +1,65 @@
+"""Unique counts, groups and bounds, through the library, the buffer and the command."""
+
+import json
+
+import pytest
+from counter_client import OutOfBounds
+from scripted_node import COUNTED
+
+
+def test_members_count_once_and_totals_are_unions(counters):
+    assert counters.add_member("members/a@12mo:unique", "alice") == 1
+    counters.increment_many({"members/b@12mo:unique": ["alice", "bob"]})
+    total = counters.sum("members/", last=2).total
+    assert (total, total.exact) == (2, True)
+    assert counters.top("members/", by=1, last=2) == [("members/*@12mo:unique", 2)]
+    assert [row.amount for row in counters.rows(match="members/b")] == [2]
+
+
+def test_the_buffer_takes_members_and_a_large_count_says_that_it_is_an_estimate(counters, run):
+    name = "buffered@12mo:unique"
+    with counters.buffer(interval=60) as buffer:
+        for number in [*range(10_001), 7]:
+            buffer.add_member(name, f"user-{number}")
+        assert buffer.pending[name] >= 10_001
+        assert buffer.flush(60)
+    count = counters.count(name, last=2)
+    assert (count, count.exact) == (10_001, False)
+    for command in "get", "ls", "sum":
+        result = run(command, name, "--last", 2)
+        assert result.stdout.endswith("10001\n")
+        assert "is an estimate" in result.stderr
+
+
+def test_a_batch_names_the_limit_that_it_hits(counters):
+    batch = {"both/team@12mo": {"max": 5}, "both/user": {"max": 1}}
+    counters.increment_many(batch)
+    with pytest.raises(OutOfBounds) as caught:
+        counters.increment_many(batch)
+    assert (caught.value.name, caught.value.count, caught.value.retry_after) == ("both/user", 1, 0)
+
+
+def test_a_batch_goes_to_the_node_of_its_first_limit(scripted_node, connect):
+    nodes = {str(node): node for node in (scripted_node(COUNTED) for _ in range(3))}
+    counters = connect(*nodes)
+    for user in range(20):
+        counters.increment_many({f"a/{user}": 1, "team": {"max": 9}, f"b/{user}": {"max": 1}})
+    assert len(nodes[counters.node_for("team")].requests) == 20
+
+
+def test_the_command_has_all_three(run):
+    assert run("incr", "all/a/x@12mo:unique", "--member", "alice").stdout == "1\n"
+    batch = json.dumps({"all/b/x@12mo:unique": "alice", "all/limit": {"max": 1}})
+    assert json.loads(run("batch", batch).stdout) == {"all/b/x@12mo:unique": 1, "all/limit": 1}
+    assert run("batch", batch) == (1, "", "counter: all/limit: 2 would violate max=1\n")
+    assert run("ls", "--match", "all/*/x", "--by", 3).stdout == "all/*/x@12mo:unique\t1\n"
+
+
+def test_an_export_says_that_it_lacks_the_members(run, tmp_path):
+    run("batch", '{"lacks/a": 5, "lacks/b@12mo:unique": "alice"}')
+    export = run("export", "lacks/")
+    assert "a backup has those" in export.stderr
+    (file := tmp_path / "export.csv").write_text(export.stdout.replace("lacks/", "copy/"))
+    assert "a unique counter takes a member" in run("import", file).stderr
+    assert run("import", file, "--skip-rejected").status == 0
+    assert run("ls", "copy/").stdout == "copy/a\t5\n"
