@@ -116,7 +116,7 @@ def test_an_unusable_database_is_refused_with_the_reason(path, statement, messag
     save(path, make_store())
     execute(path, statement)
     before = read_folder(path.parent)
-    with pytest.raises(DataFileError, match=message):
+    with pytest.raises((DataFileError, ConfigError), match=message):
         load(path)
     assert read_folder(path.parent) == before
 

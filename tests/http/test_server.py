@@ -4,6 +4,7 @@ import contextlib
 import gc
 import socket
 import threading
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -12,6 +13,7 @@ from counter.config import Config
 from counter.http import connections, handler
 from counter.http.connections import RESERVED_CONNECTIONS, ConnectionTable
 from counter.http.exchange import HttpRequest, Response
+from counter.http.handler import RequestHandler
 from counter_server import CounterServer
 from tests.helpers import DEADLINE_S, wait_until
 
@@ -49,13 +51,15 @@ def table():
 
 @pytest.fixture
 def server(table):
-    server = CounterServer(Config(port=0), table, echo, echo_to_peer)
+    server = CounterServer(
+        Config(port=0), table, partial(RequestHandler, echo, echo_to_peer, table)
+    )
     accept_thread = threading.Thread(target=server.serve_forever, args=[0.01])
     accept_thread.start()
     yield server
     server.stop(DEADLINE_S)
     accept_thread.join()
-    assert table.count() == 0
+    assert len(table.open) == 0
 
 
 @pytest.fixture
@@ -195,7 +199,7 @@ def test_stream_ends_when_its_client_hangs_up(send, table):
     with send(make_request("/quiet")) as client:
         assert read_status(client) == 200
         assert len(table.streams) == 1
-    wait_until(lambda: table.count() == len(table.streams) == 0)
+    wait_until(lambda: len(table.open) == len(table.streams) == 0)
 
 
 @pytest.mark.parametrize("data", PARTIAL_REQUESTS)
@@ -210,7 +214,7 @@ def test_client_that_never_reads_is_disconnected(send, table, monkeypatch, path)
     monkeypatch.setattr(connections, "IDLE_TIMEOUT_S", 0.5)
     monkeypatch.setattr(handler, "CLIENT_TIMEOUT_S", 0.5)
     assert read_status(send(make_request(path))) == 200
-    wait_until(lambda: table.count() == 0)
+    wait_until(lambda: len(table.open) == 0)
 
 
 @pytest.mark.parametrize("error", [RuntimeError, MemoryError])
@@ -257,6 +261,6 @@ def test_stop_serves_connections_in_the_listen_backlog(server, send):
 @pytest.mark.parametrize("has_ipv6", sorted({False, socket.has_dualstack_ipv6()}))
 def test_ipv6_wildcard_also_accepts_ipv4(monkeypatch, table, has_ipv6):
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: has_ipv6)
-    with CounterServer(Config(host="::", port=0), table, Mock(), Mock()) as server:
+    with CounterServer(Config(host="::", port=0), table, Mock()) as server:
         assert server.server_address[0] == ("::" if has_ipv6 else "0.0.0.0")
         socket.create_connection(("127.0.0.1", server.server_port), DEADLINE_S).close()

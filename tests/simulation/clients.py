@@ -28,11 +28,14 @@ AMOUNTS = (-3, -1, 1, 2, 5)
 ERASABLE = ["erasable-x", "erasable-y", "e/erasable@30s", "d/erasable@1d"]
 COUNTERS = ["a", "b", "s/kept@30s", *ERASABLE]
 PLAIN = [counter for counter in COUNTERS if "@" not in counter]
-WINDOWED = [counter for counter in COUNTERS if "@" in counter]
+UNIQUE = "u/erasable@30s:unique"
+MEMBERS = [f"member-{number}" for number in range(8)]
+WINDOWED = [counter for counter in [*COUNTERS, UNIQUE] if "@" in counter]
 
 # How many past windows a node keeps of each counter.
 Policy = dict[str, int]
-POLICIES = [dict(zip(WINDOWED, keeps, strict=True)) for keeps in [(1, 2, 1), (2, 9, 1), (9, 4, 3)]]
+KEEPS = [(1, 2, 1, 4), (2, 9, 1, 2), (9, 4, 3, 9)]
+POLICIES = [dict(zip(WINDOWED, keeps, strict=True)) for keeps in KEEPS]
 
 # Why a node may turn down a valid request. All but the first three take a wrong clock.
 PROBLEMS = {
@@ -194,18 +197,62 @@ class Clients:
         holders = [node for node in nodes if write_id.is_in(node.store.vector())]
         assert len(holders) >= reply.body["acks"], "fewer nodes have a write than acknowledged it"
 
+    # Members and bounds.
+
+    def send_members(self) -> None:
+        """Add a few members to the unique counter."""
+        self._run_at(None, self._send_members)
+
+    def _send_members(self, node: Node) -> None:
+        at = self._choose_time(UNIQUE, age=self._random.choice((0, 0, 1)))
+        members = self._random.sample(MEMBERS, self._random.randint(1, 4))
+
+        def record(uuid: str, _is_replay: bool) -> None:
+            window = self._zone.window_at(UNIQUE, at or node.now())
+            known = self.oracle.list_members(UNIQUE, node.store.vector())
+            for member in members:
+                if (window, member) not in known:
+                    added = Increment(Id.parse(uuid), window, 0, member)
+                    self.oracle.copies[UNIQUE][uuid, member].append(added)
+
+        acks, body = self._choose_acks(), {UNIQUE: [(at, member) for member in members]}
+        self._check_write(node.handle(f"POST /increments?acks={acks}", body, on_write=record), acks)
+
+    def send_bounded(self) -> None:
+        """Send a batch with two limits, either of which may have been reached."""
+        self._run_at(None, self._send_bounded)
+
+    def _send_bounded(self, node: Node) -> None:
+        if not node.has_joined():
+            return  # the request would wait, and meanwhile the counts might change
+        room = {counter: self._random.choice((0, 1, 1)) for counter in ("a", "b")}
+        counts = {counter: self.oracle.add_up(counter, node.store.vector())[0] for counter in room}
+
+        def record(uuid: str, _is_replay: bool) -> None:
+            assert all(room.values()), "a batch has exceeded a bound"
+            for counter in room:
+                self.oracle.copies[counter][uuid].append(Increment(Id.parse(uuid), 0, 1))
+
+        body = {counter: {"max": counts[counter] + room[counter]} for counter in room}
+        reply = node.handle("POST /increments?acks=1", body, on_write=record)
+        if reply.status == 409:
+            assert room[reply.body["name"]] == 0, "a batch has hit a bound that it was within"
+        else:
+            self._check_write(reply, acks=1)
+
     # Resets and deletions.
 
     def reset(self) -> None:
         """Reset a counter or one of its windows, often at several nodes at once."""
-        counter = self._random.choice(ERASABLE)
+        counter = self._random.choice([*ERASABLE, UNIQUE])
         at = self._choose_time(counter, age=self._random.choice((0, 0, 1)))
         for _ in range(self._random.choice((1, 2, 3))):
             value = self._random.choice((0, 100 * self._random.randint(1, 99)))
-            self._run_at(None, partial(self._reset, counter, at, value))
+            self._run_at(None, partial(self._reset, counter, at, 0 if counter == UNIQUE else value))
 
     def delete(self, counter: str | None = None) -> None:
-        self._run_at(None, partial(self._delete, counter or self._random.choice(ERASABLE)))
+        counter = counter or self._random.choice([*ERASABLE, UNIQUE])
+        self._run_at(None, partial(self._delete, counter))
 
     def _reset(self, counter: str, at: int | None, value: int, node: Node) -> None:
         def record(uuid: str, _is_replay: bool) -> None:
@@ -250,6 +297,9 @@ class Clients:
             count = node.count(counter)
             assert count == self.oracle.add_up(counter, vector)[0], f"a wrong count: {counter}"
         if node.has_joined():  # or else a read might wait
+            groups = node.handle("GET /counts?match=erasable-*&by=2").body["counts"]
+            total = sum(self.oracle.add_up(counter, vector)[0] for counter in ERASABLE[:2])
+            assert groups.get("erasable-*", 0) == total, "a wrong count: a group"
             counter = self._random.choice(WINDOWED)
             self._check_windows(node, counter, self.oracle.add_up(counter, vector))
 
@@ -269,6 +319,10 @@ class Clients:
         for window, (start, count) in enumerate(reply.body["windows"], first):
             assert parse_time(start) == self._zone.start_of(counter, window), "a wrong calendar"
             assert count == expected[window], f"a wrong count: {counter} is {count}"
+        if counter == UNIQUE:
+            pairs = self.oracle.list_members(counter, node.store.vector())
+            members = {member for window, member in pairs if first <= window <= current}
+            assert reply.body["total"] == len(members), "a wrong count: a union"
         if expected:
             window = self._random.choice(list(expected))
             reply = node.handle(f"GET /count/{counter}?at={self._zone.describe(counter, window)}")

@@ -5,6 +5,8 @@ The oracle remembers every write that any node has made. Given the writes that a
     1. If several nodes have counted one entry of a request, only the last of those copies counts.
     2. A reset or a deletion erases the writes that its node had applied, and no others.
     3. Of the values that concurrent resets have set, just one counts.
+    4. A unique counter counts the different members that are left. Adding one that the node already
+       counts is no write.
 
 It knows no rows, and never expires or collects anything. tests/crdt/oracle.py does the same for
 stores without a network.
@@ -12,6 +14,7 @@ stores without a network.
 
 import time
 from collections import Counter, defaultdict
+from collections.abc import Iterator
 from typing import NamedTuple
 
 HOUR_S = 3600
@@ -88,6 +91,7 @@ class Increment(NamedTuple):
     id: Id
     window: int
     amount: int
+    member: str = ""
 
 
 class Reset(NamedTuple):
@@ -115,26 +119,33 @@ class Oracle:
 
     def add_up(self, counter: str, vector: Vector) -> Counter[int]:
         """Return a counter's count in each window, for a node with this version vector."""
-        resets = [reset for reset in self.resets[counter] if reset.id.is_in(vector)]
-
-        def is_erased(write: Increment | Reset) -> bool:
-            for reset in reversed(resets):
-                is_in_scope = reset.window in (write.window, None)
-                if is_in_scope and reset is not write and write.id.is_in(reset.seen):
-                    return True
-            return False
-
+        if counter.endswith(":unique"):
+            return Counter(window for window, _member in self.list_members(counter, vector))
         counts: Counter[int] = Counter()
         # Of concurrent values, that of the greatest replica is assigned last.
-        for reset in sorted(resets, key=lambda reset: reset.id.replica):
-            if reset.value and not is_erased(reset):
+        for reset in sorted(self.resets[counter], key=lambda reset: reset.id.replica):
+            if reset.value and reset.id.is_in(vector) and self._remains(counter, reset, vector):
                 counts[reset.window] = reset.value
-        for copies in self.copies[counter].values():
-            if applied := [copy for copy in copies if copy.id.is_in(vector)]:
-                last = max(applied)
-                if not is_erased(last):
-                    counts[last.window] += last.amount
+        for increment in self._list_increments(counter, vector):
+            counts[increment.window] += increment.amount
         return counts
+
+    def list_members(self, counter: str, vector: Vector) -> set[tuple[int, str]]:
+        """Return each window of a unique counter with each of its members."""
+        return {(each.window, each.member) for each in self._list_increments(counter, vector)}
+
+    def _list_increments(self, counter: str, vector: Vector) -> Iterator[Increment]:
+        for copies in self.copies[counter].values():
+            applied = [copy for copy in copies if copy.id.is_in(vector)]
+            if applied and self._remains(counter, max(applied), vector):
+                yield max(applied)
+
+    def _remains(self, counter: str, write: Increment | Reset, vector: Vector) -> bool:
+        for reset in reversed(self.resets[counter]):
+            is_in_scope = reset.window in (write.window, None) and reset is not write
+            if is_in_scope and write.id.is_in(reset.seen) and reset.id.is_in(vector):
+                return False
+        return True
 
     def is_safe_to_restore(self, saved: Vector, running: list[Vector]) -> bool:
         """Return whether the guarantees cover starting a node from a file with this vector.

@@ -17,6 +17,7 @@ from counter.crdt.table import Table
 from counter.disk.datafile import DataFile
 from counter.model.windows import Calendar
 from counter.store.garbage import GarbageCollector
+from counter.store.state import State
 from peers import PeerTable
 from replication import Replicator
 from tests.mutations import mutate
@@ -87,6 +88,14 @@ CAUGHT_BY_SCHEDULES = {
             "lost.list_additions()",
         ),
         (2, "a wrong count"),
+    ),
+    "a reset leaves a sketch in the cache": (
+        (State._on_change, "self.uniques.sketches.pop(affected[0].counter, None)", "pass"),
+        (0, "a wrong count"),
+    ),
+    "a reset erases the last members of a shard": (
+        (Corrections.remainder, "[-remainder.values[-1] :]", "[: remainder.values[-1]]"),
+        (0, "a wrong count"),
     ),
     "a data file is never vacuumed": (
         (DataFile._try_to_save, "self._vacuum(self._db)", "pass"),

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from counter.disk.database import back_up
-from counter.errors import DataFileError
+from counter.errors import ConfigError
 from tests.disk.files import open_file, read_folder
 
 FOLDER = Path(__file__).parent
@@ -17,9 +17,9 @@ GUIDE = "docs/guides/migrating.md"
 
 def assert_is_refused_untouched(path):
     before = read_folder(path.parent)
-    with pytest.raises(DataFileError, match=GUIDE):
+    with pytest.raises(ConfigError, match=GUIDE):
         open_file(path)
-    with pytest.raises(DataFileError, match=GUIDE):
+    with pytest.raises(ConfigError, match=GUIDE):
         back_up(str(path), f"{path}.copy")
     assert read_folder(path.parent) == before
 

@@ -1,0 +1,90 @@
+"""Unique counts in stores: their accuracy, their salt and their memory."""
+
+import pytest
+
+from counter.config import Config
+from counter.crdt.table import new_id
+from counter.errors import Reason
+from counter.store.store import Store
+from tests.helpers import NOW, add, collect_alone, count, delete, new_store, rejected, send, sync
+
+USERS = "users@1d:unique"
+
+
+def add_members(store, members, name=USERS, **options):
+    for member in members:
+        add(store, name, str(member), **options)
+
+
+def list_hashes(store):
+    rows = store.delta({}).rows
+    return [each for row in rows for each in getattr(row.value, "hashes", ())]
+
+
+def new_salted_store(salt):
+    return Store(Config(), new_id(), new_salt=lambda: salt)
+
+
+def test_a_large_union_is_estimated_alike_by_all_nodes(monkeypatch):
+    monkeypatch.setattr("counter.crdt.uniques.SKETCH_SIZE", 1000)  # for an error of about 3%
+    a, b = new_store(), new_store()
+    add_members(a, range(12_000))
+    add_members(b, range(8000, 20_000))
+    sync(a, b)
+    newcomer = new_store()
+    send(a, newcomer)
+    assert count(a, USERS) == count(b, USERS) == count(newcomer, USERS)
+    assert count(a, USERS) == pytest.approx(20_000, rel=0.1)
+    assert len(list_hashes(a)) < 8000
+
+
+def test_a_known_member_adds_no_row():
+    a, b = new_store(), new_store()
+    add_members(a, ["alice"])
+    send(a, b)
+    add_members(b, ["alice"])
+    assert b.delta(a.vector()).rows == []
+
+
+def test_a_new_member_survives_a_concurrent_deletion():
+    a, b = new_store(), new_store()
+    add_members(a, ["alice", "bob"])
+    send(a, b)
+    delete(b, USERS)
+    add_members(a, ["carol"])
+    sync(a, b)
+    assert [count(a, USERS), count(b, USERS)] == [1, 1]
+    assert add(b, USERS, "carol").counts == [1]
+
+
+def test_hashes_depend_on_the_salt_and_members_are_not_kept():
+    a, b = new_salted_store("one"), new_salted_store("other")
+    for store in a, b:
+        add_members(store, ["alice"])
+    assert list_hashes(a) != list_hashes(b)
+    assert "alice" not in repr(a.delta({}))
+
+
+def test_the_salt_outlasts_a_change_of_the_secret():
+    old, new = new_salted_store("old"), new_salted_store("new")
+    add_members(old, ["alice"])
+    send(old, new)
+    assert add(new, USERS, "alice").counts == [1]
+
+
+def test_of_two_salts_the_older_one_applies():
+    cluster, cut_off = new_salted_store("z"), new_salted_store("a")
+    add_members(cluster, ["alice"])
+    add_members(cut_off, ["bob"], now=NOW + 1)
+    sync(cluster, cut_off)
+    assert add(cut_off, USERS, "alice").counts == [2]
+
+
+def test_members_count_toward_the_limit_until_they_are_deleted():
+    store = new_store(max_windows=10)
+    with rejected(Reason.WINDOWS_FULL):
+        add_members(store, range(100))
+    delete(store, USERS)
+    collect_alone(store)
+    assert (store.usage().windows, list_hashes(store)) == (0, [])
+    assert store._state.uniques.sketches == {}
