@@ -4,7 +4,7 @@ Without --token-file, anyone who can connect may do anything. With it, only what
 
     write 9f86d0                  # everything
     write 5ac0f8 shop/            # reads and writes under shop/
-    read  e3b0c4 usage/acme/
+    read  e3b0c4 tokens/acme/
     count -      views/@1d        # anyone may add 1 to a daily counter under views/
 """
 
@@ -80,7 +80,7 @@ class Grant:
         return min(filter(name.counter.startswith, self.write), key=len)
 
     def key_namespace(self, name: Name) -> str:
-        """Return the prefix that an idempotency key belongs to, such as usage/acme/.
+        """Return the prefix that an idempotency key belongs to, such as tokens/acme/.
 
         Tenants thus cannot block each other's keys, and a key survives a change of token.
         """

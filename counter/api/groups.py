@@ -4,7 +4,7 @@
     match=tokens/*/*  by=3       adds those two up as tokens/*/gpt@1mo
 
 A group is named by the pattern that matches its counters, including their width. So counters of
-two widths never share a group, and passing a group's name as `match` lists what is in it.
+two widths never share a group. Names that are too short for `by` get a group of their own.
 """
 
 import re
