@@ -1,8 +1,11 @@
 """Fixtures for the browser tests."""
 
+import time
+from datetime import datetime
+
 import pytest
 
-from tests.helpers import run_program
+from tests.helpers import run_program, wait_until
 
 
 @pytest.fixture(scope="session")
@@ -11,6 +14,21 @@ def axe(tmp_path_factory):
     folder = tmp_path_factory.mktemp("axe")
     run_program("npm", "install", "--no-audit", "--prefix", folder, "axe-core@4")
     return (folder / "node_modules/axe-core/axe.min.js").read_text("utf-8")
+
+
+@pytest.fixture
+def start_at(monkeypatch, start_node):
+    """A function that sets the clock to a time with an offset, and starts a node."""
+
+    def start(text, **options):
+        real_time = time.time
+        offset = datetime.fromisoformat(text).timestamp() - real_time()
+        monkeypatch.setattr(time, "time", lambda: real_time() + offset)
+        node = start_node(**options)
+        wait_until(lambda: node.app.peers.has_joined)
+        return node
+
+    return start
 
 
 @pytest.fixture

@@ -2,14 +2,22 @@
 
 import contextlib
 
-from selenium import webdriver
-from selenium.common.exceptions import StaleElementReferenceException
-from selenium.webdriver import Keys
+from selenium.common.exceptions import (
+    ElementClickInterceptedException,
+    ElementNotInteractableException,
+    StaleElementReferenceException,
+    WebDriverException,
+)
 
 from tests.helpers import wait_until
 
+PAGE_CHANGED = (
+    ElementClickInterceptedException,
+    ElementNotInteractableException,
+    StaleElementReferenceException,
+)
 CSS = "css selector"
-LAYOUTS = [(390, "light"), (390, "dark"), (1280, "dark"), (1280, "light")]
+LAYOUTS = [(390, "dark"), (1280, "light")]
 
 RUN_AXE = """
 const done = arguments[0];
@@ -23,6 +31,17 @@ return [...document.querySelectorAll("body *")].filter(element => {
   const isCut = element.matches(".name, .total") && element.scrollWidth > element.clientWidth;
   return element.checkVisibility() && (isOutside || isCut);
 }).map(element => element.outerHTML);
+"""
+READ_CARDS = """
+const read = (parent, selector) => [...parent.querySelectorAll(selector)]
+  .map(element => element.textContent.replace(/\\s+/g, " ").replace(/ ?– ?/g, "–"));
+return [...document.querySelectorAll(".tile, .page")].map(card => [read(card, "h2")[0], {
+  total: read(card, ".total")[0],
+  change: read(card, ".badge, .before").join(" "),
+  notes: read(card, ".notes li"),
+  bars: read(card, ".readout"),
+  rows: read(card, ".name").map((name, row) => [name, read(card, ".value")[row]]),
+}]);
 """
 
 
@@ -39,7 +58,7 @@ class Page:
     def open_url(self, url):
         self.browser.get("about:blank")  # changing only the fragment would not reload
         self.browser.get(url)
-        wait_until(lambda: self.read_all("#total, .tile, #message, #sign-in"))
+        wait_until(lambda: self.read_all(".total, .message, #sign-in"))
 
     def find(self, selector):
         return wait_until(lambda: self.browser.find_elements(CSS, selector))[0]
@@ -56,40 +75,27 @@ class Page:
 
     def read_rows(self):
         """Return the ranked list as "NAME VALUE", from the top."""
-        cells = self.read_all(".line .name, .line .value")
-        return [" ".join(pair) for pair in zip(cells[::2], cells[1::2], strict=True)]
+        return self.read_all(".rows li")
 
-    def read_tiles(self, field=".total"):
-        """Return the overview's tiles as "NAME TEXT", with the text of one of their fields."""
-        script = """return [...document.querySelectorAll("#overview:not([hidden]) .tile")]
-            .map(tile => ["h2", arguments[0]].map(part => tile.querySelector(part).innerText))
-            .map(texts => texts.join(" "))"""
-        return [" ".join(text.split()) for text in self.browser.execute_script(script, field)]
+    def read_cards(self):
+        """Return the texts of each tile, or of a group's page, by title."""
+        return dict(self.browser.execute_script(READ_CARDS))
 
-    def wait_for_tiles(self, *tiles):
-        wait_until(lambda: self.read_tiles() == list(tiles))
+    def read_totals(self):
+        return {title: card["total"] for title, card in self.read_cards().items()}
 
-    def edit(self, button):
-        """Click one of the buttons that change the open counter, unfolding them if necessary."""
-        wait_until(lambda: self.read_all("summary, .actions"))
-        if not self.read_all(".actions"):
-            self.click("summary")
-        self.click(button)
+    def choose_period(self, label):
+        self.click("#presets a", label)
+        self.wait_for("#presets [aria-current=true]", label)  # changes together with the numbers
 
-    def read_bars(self, parent="#summary"):
-        """Return the labels of a chart's bars, as its arrow keys reveal them."""
-        slider = self.find(f"{parent} .plot input")
-        labels = []
-        for key in [Keys.HOME] + [Keys.RIGHT] * int(slider.get_property("max")):
-            slider.send_keys(key)
-            labels.append(self.read(f"{parent} .readout"))
-        return labels
+    def wait_for_rows(self, *rows):
+        wait_until(lambda: self.read_rows() == list(rows))
 
     def wait_for(self, selector, text):
         wait_until(lambda: any(text in each for each in self.read_all(selector)))
 
     def wait_for_total(self, total):
-        wait_until(lambda: self.read_all("#total") == [f"{total:,}"])
+        wait_until(lambda: self.read_all(".page .total") == [f"{total:,}"])
 
     def click(self, selector, text=""):
         """Click the first visible, enabled match that contains `text`."""
@@ -100,13 +106,22 @@ class Page:
                     if element.is_displayed() and element.is_enabled() and text in element.text:
                         element.click()
                         return True
-            except StaleElementReferenceException:
+            except PAGE_CHANGED:
                 return False
 
         wait_until(try_to_click)
 
-    def hover(self, selector):
-        webdriver.ActionChains(self.browser).move_to_element(self.find(selector)).perform()
+    @contextlib.contextmanager
+    def reloading(self):
+        """Wait, at the end of the block, until it has made the page load again."""
+
+        def has_reloaded():
+            with contextlib.suppress(WebDriverException):  # there is no page in between
+                return self.browser.execute_script("return !window.isOld")
+
+        self.browser.execute_script("window.isOld = true")
+        yield
+        wait_until(has_reloaded)
 
     @contextlib.contextmanager
     def hold_requests(self, pattern):
@@ -129,9 +144,10 @@ class Page:
 
     def download(self):
         """Download the CSV, and return its lines."""
-        self.click("#download")
+        self.click(".download")
         [file] = wait_until(lambda: list(self.downloads.glob("*.csv")))
-        return wait_until(file.read_text).splitlines()
+        wait_until(lambda: file.exists() and file.stat().st_size)
+        return file.read_text().splitlines()
 
     def set_layout(self, width, scheme, height=900, scale=1):
         size = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}

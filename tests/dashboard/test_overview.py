@@ -1,117 +1,160 @@
-"""The dashboard's first page, with a tile for each segment."""
+"""The dashboard's first page, with a tile for each first segment."""
+
+from datetime import date, timedelta
 
 import pytest
 
+from tests.dashboard import website
 from tests.helpers import wait_until
 
 pytestmark = pytest.mark.heavy
 
+# On 2 December 2026: the days of the total, those that are compared, and those before them.
+PERIODS = {
+    "Today": ("12-02 12-02", None, "12-01 12-01"),
+    "Yesterday": ("12-01 12-01", "12-01 12-01", "11-30 11-30"),
+    "This week": ("11-30 12-02", "11-30 12-01", "11-23 11-24"),
+    "Last week": ("11-23 11-29", "11-23 11-29", "11-16 11-22"),
+    "This month": ("12-01 12-02", "12-01 12-01", "11-01 11-01"),
+    "Last month": ("11-01 11-30", "11-01 11-30", "10-01 10-31"),
+    "30 days": ("11-03 12-02", "11-03 12-01", "10-04 11-01"),
+}
 
-@pytest.fixture
-def site(noon, start_node):
-    """A node with counters of several kinds, on 15 December 2026."""
-    node = start_node(keep=["requests/@1h=1"])
-    today = {"views/home@1d": 7, "views/blog/a@1d": 12, "visitors@1d": 4, "visitors2@1d": 100}
-    others = {"tokens/acme@1mo": 5000, "requests/a@1h": 3, "default": 2, "default2": 100}
-    node.post("/increments", json=today | others).raise_for_status()
-    node.post("/increments?at=2026-11-30", json={"views/home@1d": 30, "tokens/acme@1mo": 900})
-    return node
+
+def parse_days(text):
+    return [date.fromisoformat(f"2026-{day}") for day in text.split()]
 
 
-def test_each_first_segment_has_its_own_total(page, site, axe):
-    page.open(site)
-    assert page.read_tiles() == [
-        "default 2",
-        "default2 100",
-        "requests/ 3",
-        "tokens/ 5,000",
-        "views/ 49",
-        "visitors 4",
-        "visitors2 100",
+def check_change(text, after, before):
+    """Check a text such as "↑ 5.1% vs. 7,572 in October 2026"."""
+    if after == before:
+        assert text.startswith("No change")
+        return
+    arrow, percent, *_ = text.split()
+    exact = 100 * abs(after - before) / before
+    assert arrow == ("↑" if after > before else "↓")
+    rounding = 0.051 if exact < 10 else 0.501
+    assert float(percent.strip("%")) == pytest.approx(exact, abs=rounding)
+
+
+def test_every_number_equals_an_independent_count(page, start_at):
+    node = start_at(website.NOW.isoformat(), time_zone=website.ZONE.key)
+    visits = website.invent_visits(attempts=6000)
+    website.send_visits(node, visits)
+
+    def count(tile, first, last):
+        return website.count_visits(visits, str(first), str(last))[tile]
+
+    page.open(node)
+    assert page.read("#zone") == "America/Los Angeles time"
+    for label, (days, compared, previous) in PERIODS.items():
+        page.choose_period(label)
+        cards = page.read_cards()
+        assert list(cards) == ["views", "referrers", "visitors"]
+        first, last = parse_days(days)
+        for tile, card in cards.items():
+            total, entries = count(tile, first, last)
+            assert (card["total"], card["notes"]) == (f"{total:,}", []), (label, tile)
+            top = entries.most_common(8)
+            assert [value for _, value in card["rows"]] == [f"{value:,}" for _, value in top]
+            assert all(value == f"{entries[name]:,}" for name, value in card["rows"])
+
+            bars = 14 if first == last else (last - first).days + 1
+            drawn = [last - timedelta(days=n) for n in reversed(range(bars))]
+            values = [str(count(tile, day, day)[0]) for day in drawn]
+            assert [bar.split()[-1] for bar in card["bars"]] == values, (label, tile)
+
+            before, _ = count(tile, *parse_days(previous))
+            assert f"vs. {before:,} " in card["change"], (label, tile)
+            if compared is None:
+                assert card["change"].startswith("so far")
+                continue
+            after, _ = count(tile, *parse_days(compared))
+            check_change(card["change"], after, before)
+            assert (f"{after:,} before today" in card["change"]) == (compared != days)
+
+
+def test_owner_reads_everything_on_one_screen(page, start_at, axe):
+    node = start_at(website.NOW.isoformat(), time_zone=website.ZONE.key)
+    website.send_visits(node, website.invent_visits(attempts=2000))
+    page.open(node, "period=last-month")
+    assert page.read("#days") == "November 2026"
+    assert page.read(".before").endswith("in October 2026")
+    page.check_layouts(axe)
+    bottom_of = "return document.querySelector(arguments[0]).getBoundingClientRect().bottom"
+    page.set_layout(1280, "light", height=800)
+    assert page.browser.execute_script(bottom_of, ".rows li:nth-child(5)") < 800
+    page.set_layout(390, "light", height=844)
+    assert page.browser.execute_script(bottom_of, ".total") < 400
+
+
+def test_each_first_segment_and_width_has_its_own_total(page, noon, node, axe):
+    clicks = ["en/home", "en/about", "de/home", "de/about"]
+    counts = {f"clicks/{name}@1d": 1 for name in clicks} | {"clicks@1d": 50, "a*@1d": 2, "ab@1d": 3}
+    counts |= {"tokens/acme/gpt@1mo": 5000, "errors/500@1h": 2, "errors/404@1h": 1, "default": 7}
+    node.post("/increments", json=counts).raise_for_status()
+    page.open(node, "period=today")
+    totals = ["5,000", "4", "3", "50", "7", "3", "2"]
+    assert page.read_all(".total") == totals
+    assert page.read_all(".tile h2") == [
+        "tokens",
+        "clicks",
+        "errors",
+        "clicks",
+        "default",
+        "ab",
+        "a*",
     ]
-    assert page.read_tiles(".when")[1:5] == [
-        "default2 All time",
-        "requests/ Since 15 Dec 2026, 11:00",
-        "tokens/ December 2026, so far",
-        "views/ 16 Nov – 15 Dec 2026, so far",
-    ]
-    assert page.read_tiles(".caption")[3] == "tokens/ Per month Partial Not in the total"
+    assert page.read_cards()["errors"]["rows"] == [["500", "2"], ["404", "1"]]
     page.check_layouts(axe)
 
 
-@pytest.mark.parametrize("name, total", [("views/", 49), ("visitors", 4), ("default", 2)])
-def test_tile_opens_a_report_with_the_same_total(page, site, name, total):
-    page.open(site)
-    page.click(".tile h2 a", name)
-    page.wait_for_total(total)
+def test_rise_looks_different_from_a_fall(page, noon, node):
+    node.post("/increments?at=2026-12-13", json={"up@1d": 10, "down@1d": 10})
+    node.post("/increments?at=2026-12-14", json={"up@1d": 15, "down@1d": 5})
+    page.open(node, "period=yesterday")
+    assert page.read_all(".badge") == ["↑ 50%", "↓ 50%"]
+    colors = {page.find(badge).value_of_css_property("color") for badge in (".rise", ".fall")}
+    assert len(colors) == 2
 
 
-def test_tile_links_to_the_report_for_today(page, site):
-    page.open(site)
-    page.click(".today a", "Today: 19")
-    page.wait_for_total(19)
-    assert page.read("#presets [aria-current=true]") == "Today"
+def test_unique_total_is_marked_when_it_is_an_estimate(page, noon, node):
+    for first in range(0, 12_000, 1000):
+        members = [str(number) for number in range(first, first + 1000)]
+        day = "2026-12-08" if first < 6000 else "2026-12-09"
+        node.post(f"/increments?at={day}", json={"users/a@1d:unique": members}).raise_for_status()
+    node.post("/increment/users/b@1d:unique?at=2026-12-08&member=1").raise_for_status()
+    page.open(node, "period=last-week")
+    card = page.read_cards()["users"]
+    assert (card["total"], card["rows"]) == ("≈ 12,000", [["a", "≈ 12,000"], ["b", "1"]])
+    assert card["bars"][1] == "8 Dec 2026: 6,000"
+    assert page.read(".title small") == "unique, estimated"
 
 
-def test_period_applies_to_every_tile_that_has_its_history(page, site):
-    page.open(site)
-    page.click("#presets a", "Last month")
-    page.wait_for(".tile .notes", "This period is no longer available")
-    assert page.read_tiles()[1:5] == ["default2 100", "requests/ –", "tokens/ 900", "views/ 30"]
-
-
-def test_kinds_under_one_segment_are_not_added_up(page, node):
-    node.post("/increments", json={"views/a@1d": 1, "views/a@1h": 2, "views/total": 4})
+def test_filter_narrows_the_totals(page, noon, node):
+    node.post("/increments", json={"views/blog/a@1d": 1, "views/about@1d": 2, "visits@1d": 4})
     page.open(node)
-    assert page.read_tiles() == ["views/ 2", "views/ 1", "views/ 4"]
+    page.find("#filter").send_keys("views/b")
+    wait_until(lambda: page.read_totals() == {"views/b*": "1"})
+    page.find("#filter").send_keys("x y")
+    page.wait_for(".message", "No name starts with “views/bx y”")
 
 
-def test_different_meters_are_not_added_up(page, noon, node, axe):
-    usage = {"acme/tokens": 1000, "acme/images": 3, "bolt/tokens": 50}
-    node.post("/increments?at=2026-11", json={f"usage/{name}@1mo": usage[name] for name in usage})
-    node.post("/increments", json={"usage/acme/tokens@1mo": 7})
+def test_more_tiles_are_shown_on_request(page, node):
+    node.post("/increments", json={f"n{number}": 1 for number in range(26)})
     page.open(node)
-    assert page.read_tiles() == ["usage/ –"]
-    assert page.read_tiles(".change") == ["usage/"]
-    assert page.read(".notes").endswith("different things: images and tokens.")
-    page.open(node, "prefix=usage/acme/&period=last-month")
-    assert page.read("#total") == "–"
-    assert page.read_rows() == ["usage/acme/tokens 1,000", "usage/acme/images 3"]
+    assert len(page.read_totals()) == 24
+    page.click(".more a")
+    wait_until(lambda: len(page.read_totals()) == 26)
+
+
+def test_first_visit_shows_a_live_count_and_its_command(page, node, axe):
+    page.open(node)
+    assert page.read(".command") == f"curl -X POST {node.url}/increment"
+    node.post("/increment?amount=2")
+    page.wait_for_total(2)
+    page.click(".add")
+    page.wait_for_total(3)
+    page.find(".bars .whole")
+    assert node.count() == 3
     page.check_layouts(axe)
-    page.open(node, "prefix=usage/bolt/&period=last-month")
-    assert page.read("#total") == "50"
-
-
-def test_one_meter_and_pages_with_the_same_ending_are_added_up(page, node):
-    names = ["usage/a/calls", "usage/b/calls", "views/en/a", "views/de/a", "views/de/b", "views/"]
-    node.post("/increments", json={f"{name}@1d": 1 for name in names})
-    page.open(node)
-    assert page.read_tiles() == ["usage/ 2", "views/ 4"]
-
-
-def test_filter_that_ends_inside_a_segment_lists_the_matches(page, node):
-    names = ["usage/cust1/a", "usage/cust1/b", "usage/cust10/a", "usage/cust11", "usage/cust2/a"]
-    node.post("/increments", json={f"{name}@1mo": 5 for name in names})
-    page.open(node)
-    page.find("#prefix").send_keys("usage/cust1")
-    page.wait_for_tiles("usage/cust1/ 10", "usage/cust10/ 5", "usage/cust11 5")
-    page.find("#prefix").send_keys("/")
-    page.wait_for_total(10)
-
-
-def test_many_segments_do_not_hide_a_large_one(page, node):
-    node.post("/increments", json=dict.fromkeys([*map(str, range(50)), "z/a", "z/b"], 1))
-    page.open(node)
-    assert page.read_tiles()[-1] == "z/ 2"
-    assert page.read("#more-tiles") == "Showing 24 of 51. Show more"
-    page.click("#more-tiles a")
-    wait_until(lambda: len(page.read_tiles()) == 51)
-
-
-def test_plain_counter_has_a_live_trend(page, node):
-    node.post("/increments", json={"orders": 1, "refunds": 1})
-    page.open(node)
-    page.wait_for(".caption", "Live: no change in the last")
-    node.post("/increment/orders")
-    page.wait_for_tiles("orders 2", "refunds 1")
-    page.find(".tile rect:not([height='0%'])")
