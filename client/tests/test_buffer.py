@@ -35,11 +35,6 @@ counters = counter_client.Counters({url!r}, **{GENEROUS_TIMEOUTS})
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.fixture
-def counters(shared_node, connect):
-    return connect(shared_node)
-
-
 def test_sums_are_sent_by_name(shared_node, connect):
     counters = connect(shared_node)
     with counters.buffer(interval=0.01) as buffer:

@@ -13,6 +13,8 @@ object with bounds; see store/bounds.py.
 `mode=set` replaces counts instead of adding to them, and `dry_run=true` changes nothing.
 """
 
+from typing import Any
+
 from counter.api.params import MAX_BATCH, Query, check_integer, parse_json, parse_time
 from counter.api.reads import describe_accuracy
 from counter.api.router import Monitor, Request
@@ -80,7 +82,7 @@ def _parse_entries(
             if not (may_write_all or grant.may_write(name)):
                 raise grant.refusal(f"change {text}")
             at = default_at if time is None else parse_time("the time", str(time), zone)
-            if is_reset or not (name.width.is_unique or type(value) is dict):
+            if type(value) is not (str if name.width.is_unique else dict) or is_reset:
                 entry = writer.new_entry(name, check_integer("the amount", value), at, now)
             else:
                 entry = writer.parse_entry(name, _to_options(value), at, now)
@@ -112,12 +114,12 @@ def _list_items(body: bytes) -> list[Item]:
     return items
 
 
-def _to_options(value: object) -> Query:
+def _to_options(value: Any) -> Query:
     """Return a member or an object as the parameters of a single increment."""
     if isinstance(value, str):
         return Query(member=value)
-    if not isinstance(value, dict) or not value or not value.keys() <= set(CHANGE):
-        raise Invalid("expected a member for a unique counter, or else amount, min or max")
+    if not value or not value.keys() <= set(CHANGE):
+        raise Invalid("an object takes one or more of amount, min and max")
     return Query({key: encode_json(number) for key, number in value.items()})
 
 
