@@ -13,15 +13,13 @@ object with bounds; see store/bounds.py.
 `mode=set` replaces counts instead of adding to them, and `dry_run=true` changes nothing.
 """
 
-from typing import Any
-
-from counter.api.params import MAX_BATCH, Query, check_integer, parse_json, parse_time
+from counter.api.params import MAX_AMOUNT, MAX_BATCH, Query, parse_json, parse_time
 from counter.api.reads import describe_accuracy
 from counter.api.router import Monitor, Request
 from counter.api.writes import CHANGE, CONCERN, Writer, render_result, require_windows
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
-from counter.model.names import PLAIN, parse_name
+from counter.model.names import PLAIN, Name, parse_name
 from counter.model.windows import Calendar, Span
 from counter.store.operations import Action, Entry
 
@@ -82,10 +80,10 @@ def _parse_entries(
             if not (may_write_all or grant.may_write(name)):
                 raise grant.refusal(f"change {text}")
             at = default_at if time is None else parse_time("the time", str(time), zone)
-            if type(value) is not (str if name.width.is_unique else dict) or is_reset:
-                entry = writer.new_entry(name, check_integer("the amount", value), at, now)
+            if type(value) is int and abs(value) <= MAX_AMOUNT:
+                entry = writer.new_entry(name, value, at, now)
             else:
-                entry = writer.parse_entry(name, _to_options(value), at, now)
+                entry = writer.parse_entry(name, _to_options(name, value, is_reset), at, now)
             if is_reset and at:
                 _require_whole_window(entry, at, writer.calendar)
             entries[number] = entry
@@ -114,13 +112,13 @@ def _list_items(body: bytes) -> list[Item]:
     return items
 
 
-def _to_options(value: Any) -> Query:
-    """Return a member or an object as the parameters of a single increment."""
-    if isinstance(value, str):
+def _to_options(name: Name, value: object, is_reset: bool) -> Query:
+    """Return a member or an object as the parameters of a single increment, or raise Invalid."""
+    if isinstance(value, str) and name.width.is_unique and not is_reset:
         return Query(member=value)
-    if not value or not value.keys() <= set(CHANGE):
-        raise Invalid("an object takes one or more of amount, min and max")
-    return Query({key: encode_json(number) for key, number in value.items()})
+    if isinstance(value, dict) and value and value.keys() <= set(CHANGE) and not is_reset:
+        return Query({key: encode_json(number) for key, number in value.items()})
+    raise Invalid("the amount must be an integer below 2^53, or an object with amount, min or max")
 
 
 def _require_whole_window(entry: Entry, at: Span, calendar: Calendar) -> None:
