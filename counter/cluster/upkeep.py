@@ -114,8 +114,8 @@ class Upkeep:
         if knows_most_clocks and not self.peers.own.has_silent_seeds:
             earliest = min(clocks + self.peers.read_clocks(restarting)) - EXPIRY_GRACE_S
             rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
-            policies = frozenset(map(Policy.parse, rules))
-            self.store.collector.expire_windows(policies, earliest, latest=max(clocks))
+            policies, is_solo = frozenset(map(Policy.parse, rules)), len(rules) == 1
+            self.store.collector.expire_windows(policies, earliest, max(clocks), is_solo)
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""

@@ -7,14 +7,14 @@ The retention may be raised after windows have been deleted, and these must not 
     3. The nodes restart with @1d=400. Day 70 is kept from now on, and reading day 69 is an error.
 
 A cutoff applies on every node, so it needs the consent of all members; see cluster/upkeep.py. A
-node that wrote one while it was alone has asked nobody, and so the others may refuse it.
+node that wrote one while it was alone has asked nobody, and so cluster/strays.py may refuse it.
 """
 
 from counter.crdt.slots import Cutoff
 from counter.crdt.table import Table
 from counter.errors import Reason, Rejected
 from counter.model.names import PLAIN, Width, parse_width
-from counter.model.windows import Calendar, Policy, Scope
+from counter.model.windows import Calendar, Policy
 
 
 class Cutoffs:
@@ -43,14 +43,11 @@ class Cutoffs:
                 firsts[width] = max(firsts.get(width, 0), window)
         return firsts
 
-    def advance(self, replica: str, scope: Scope, deleted: int) -> None:
-        """Move a scope's cutoff past a window that is about to be deleted. It never moves back."""
-        others = [cutoff for cutoff in self._first_windows if cutoff.scope == scope]
-        if any(deleted < self._first_windows[cutoff] for cutoff in others):
-            return
-        for cutoff in others:
-            self._table.remove(replica, cutoff)
-        self._table.write(replica, Cutoff(scope, replica), deleted + 1)
+    def advance(self, new: Cutoff, first_window: int) -> None:
+        """Replace the cutoffs of a scope with a later one, before its windows are deleted."""
+        for old in [cutoff for cutoff in self._first_windows if cutoff.scope == new.scope]:
+            self._table.remove(new.author, old)
+        self._table.write(new.author, new, first_window)
 
     def on_change(self, cutoff: Cutoff, window: int | None) -> None:
         """Take note of a cutoff's new value. None means that it has been removed."""

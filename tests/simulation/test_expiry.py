@@ -414,3 +414,60 @@ def test_a_member_with_a_fast_clock_sides_with_the_cluster_against_a_stray(netwo
     network.clock_errors.clear()
     network.run(5)
     assert read_first_minute(member) == 7
+
+
+def test_a_stray_cannot_delete_what_was_counted_across_a_partition(network, stray):
+    network.partition(["h2:1"])
+    network.nodes["h2:1"].increment("counted@1m", 7)
+    counted_at = network.true_time()
+    stray.increment("other@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    restart(network, stray, ["h1:1"], keep=LONG_KEEP)
+    network.run(20)
+    network.heal()
+    network.run(FREED_WITHIN_S)
+    assert network.nodes["h1:1"].count("counted@1m", counted_at) == 7
+
+
+def test_a_member_that_restarts_next_to_a_stray_keeps_its_windows(network, stray):
+    restart(network, stray, ["h2:1"])
+    network.run(20)
+    network.partition(["h2:1", "h9:1"])
+    member = restart(network, network.nodes["h2:1"], ["h1:1"], keep=LONG_KEEP)
+    network.run(20)
+    network.heal()
+    network.run(FREED_WITHIN_S)
+    assert read_first_minute(member) == 7
+
+
+def test_a_single_node_can_grow_into_a_cluster_with_a_longer_keep(network):
+    network.start("h1:1").increment("visits@1m", 7)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    nodes = [network.start(address, ["h1:1"], keep=LONG_KEEP) for address in ("h2:1", "h3:1")]
+    network.wait_until(network.is_healthy)
+    assert [read_first_minute(node) for node in nodes] == ["window-expired"] * 2
+
+
+def test_a_node_that_ran_alone_with_the_same_keep_is_no_stray(network, disks, trio):
+    trio[0].increment()
+    node = network.start("h4:1")
+    node.increment_many({"a": 1, "visits@1m": 1})
+    network.run(2 * 60 + FREED_WITHIN_S)
+    restart(network, node, ["h1:1"])
+    network.wait_until(network.is_healthy)
+    assert trio[0].count() == 2
+
+
+def test_raising_keep_does_not_spread_a_cutoff_to_other_counters(network, disks):
+    seeds = ["h1:1", "h2:1", "h3:1"]
+    nodes = [network.start(address, seeds, keep=["@1m=1", "kept/@1m=60"]) for address in seeds]
+    for node in nodes:
+        node.increment_many({"visits@1m": 1, "kept/a@1m": 1})
+    network.run(3)
+    network.shut_down("h3:1")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    for node in nodes:
+        restart(network, node, seeds, keep=LONG_KEEP)
+        network.run(15)
+    network.run(FREED_WITHIN_S)
+    assert [node.count("kept/a@1m", EPOCH_S) for node in network.alive()] == [3, 3, 3]

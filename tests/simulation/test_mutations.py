@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from counter.cluster import strays
 from counter.cluster.lifecycle import Lifecycle
 from counter.cluster.upkeep import GuardedClock, Upkeep, key_expiry_time
 from counter.crdt.idempotency import IdempotencyRecords
@@ -122,7 +123,7 @@ CAUGHT_BY_SCENARIOS = {
         resets.test_resetting_each_window_in_turn_leaves_no_rows,
     ),
     "a stray node's cutoffs are accepted": (
-        (GarbageCollector.check_cutoffs, "if is_stray", "if False"),
+        (strays.check, "if not has_majority", "if False"),
         partial(
             expiry.test_a_stray_node_cannot_make_the_others_hide_or_delete_windows, is_a_copy=False
         ),

@@ -1,0 +1,43 @@
+"""Refusing a *stray*: a node that has deleted windows while it ran alone, and then joins a cluster.
+
+    1. S starts without peers and with `--keep @1d=7`, perhaps for a test. It writes a cutoff.
+    2. S is pointed at a cluster that keeps 400 days.
+    3. If the others merged that cutoff, they would delete 393 days. So they refuse all of S's rows.
+
+But S may also have been the cluster's only node, before the retention was raised. Its cutoff is
+then simply history. The two cases differ in that most nodes already have such a cutoff.
+"""
+
+import statistics
+
+from counter.cluster.membership import PeerView
+from counter.cluster.rpc import Message
+from counter.crdt.slots import Cutoff
+from counter.crdt.table import Vector
+from counter.errors import Reason, Rejected
+from counter.model.names import parse_width
+from counter.model.windows import Calendar, Policy, Scope, longest_keeps
+
+
+def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: float) -> None:
+    """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
+    for _, _, replica, slot, window in sync.rows or ():
+        if isinstance(slot, Cutoff) and slot.is_solo and window and replica not in own:
+            others = [peer for peer in peers.known() if peer.id != sync.sender.id]
+            vectors = [peer.vector for peer in others if peer.vector or not peer.is_reachable]
+            vectors += [sync.vector, own] if own else [sync.vector]  # an empty node has no say
+            has_majority = sum(replica in vector for vector in vectors) > len(vectors) / 2
+            if not has_majority and window > _first_kept(slot.scope, now, peers, calendar):
+                names = f"{slot.scope.prefix}*@{slot.scope.width}"
+                detail = f"a stray node has deleted windows of {names} that the cluster keeps"
+                raise Rejected(Reason.NOT_A_PEER, detail)
+
+
+def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
+    """Return the oldest window in a scope that any member keeps, by the clocks of most."""
+    members, width = peers.known(), parse_width(scope.width)
+    rules = [peers.own.keep, *(peer.member.keep for peer in members)]
+    keeps = longest_keeps(frozenset(map(Policy.parse, rules)), width)
+    shared = [each for each in keeps if each.includes(scope.prefix) or scope.includes(each.prefix)]
+    time = statistics.median_low([now, *peers.read_clocks(members)])
+    return calendar.window_at(width, time) - max(keeps[each] for each in shared)
