@@ -141,7 +141,7 @@ class Counters:
         at: Time | None = None,
         **options: "Unpack[WriteOptions]",
     ) -> dict[str, int]:
-        """Change up to 1,000 counters atomically, and return their new values.
+        """Make up to 1,000 changes atomically, and return the new values.
 
         Each name has an amount, or one with bounds such as {"amount": -30, "min": 0}, or the
         members to add. If any bound would be crossed, this raises `OutOfBounds` and counts nothing.
@@ -150,7 +150,8 @@ class Counters:
         Without bounds, it goes to the node of the name that sorts first.
         """
         body = json.dumps(dict(amounts)).encode()
-        bounded = [name for name, amount in amounts.items() if isinstance(amount, Mapping)]
+        objects = {name: each for name, each in amounts.items() if isinstance(each, dict)}
+        bounded = [name for name, each in objects.items() if "min" in each or "max" in each]
         first = bounded[0] if bounded else min(amounts, default="")
         request = Request("POST", "/increments", {"at": at}, name=first, body=body)
         return _counts(self._write(request, **options).fields)
@@ -218,13 +219,13 @@ class Counters:
             options["last"] = "all"
         fields = self._read(_for_counter(name, "GET", "/count"), **options).fields
         if "windows" in fields:
-            return _windows(fields["windows"])
-        return [(values.parse_time(fields["window"]["start"]), fields["count"])]
+            return _windows(fields)
+        return [(values.parse_time(fields["window"]["start"]), _to_count(fields["count"], fields))]
 
     def current_window(self, name: str, *, deadline: float | None = None) -> Window:
         """Return when a counter's current window starts and ends, and the last two counts."""
         fields = self._read(_for_counter(name, "GET", "/count"), last=2, deadline=deadline).fields
-        (_, previous), (start, current) = _windows(fields["windows"])
+        (_, previous), (start, current) = _windows(fields)
         return Window(start, start.timestamp() + fields["window"]["seconds"], current, previous)
 
     def watch(self, name: str = "default") -> Iterator[int]:
@@ -247,7 +248,7 @@ class Counters:
                     event = json.loads(line.removeprefix(b"data: "))
                     if event.get("joining"):
                         return
-                    yield event["count"]
+                    yield _to_count(event["count"], event)
 
     # Reports on all counters with a prefix; see `ReportOptions`. One that would be incomplete
     # raises Refused. A total of unique counters is the size of their union.
@@ -275,13 +276,14 @@ class Counters:
         """Add up the counters with a prefix, in total and window by window."""
         fields = self._report("/sum", prefix, options).fields
         total = _to_count(fields["total"], fields)
-        return Sum(total, fields["counters"], _windows(fields["windows"]))
+        return Sum(total, fields["counters"], _windows(fields))
 
     def rows(self, prefix: str = "", **options: "Unpack[ReportOptions]") -> Iterator[Row]:
         """Yield (name, start, count) for each written window, all from one moment."""
         for line in csv.DictReader(io.StringIO(self.export(prefix, **options))):
             at = values.parse_time(line["start"]) if line["start"] else None
-            yield Row(values.unescape_formulas(line["name"]), at, int(line["count"]))
+            count = _to_count(int(line["count"]), {"exact": line.get("exact") != "false"})
+            yield Row(values.unescape_formulas(line["name"]), at, count)
 
     def export(self, prefix: str = "", **options: "Unpack[ReportOptions]") -> str:
         """Return `rows` as CSV. A download that is cut short is retried, never returned.
@@ -409,5 +411,5 @@ def _count(response: Response) -> Count:
     return count
 
 
-def _windows(pairs: Iterable[tuple[str, int]]) -> list[tuple[datetime, int]]:
-    return [(values.parse_time(start), count) for start, count in pairs]
+def _windows(fields: Mapping[str, Any]) -> list[tuple[datetime, int]]:
+    return [(values.parse_time(start), _to_count(n, fields)) for start, n in fields["windows"]]

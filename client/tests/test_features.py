@@ -43,7 +43,9 @@ def test_a_batch_goes_to_the_node_of_its_first_limit(scripted_node):
     nodes = {str(node): node for node in (scripted_node(COUNTED) for _ in range(3))}
     counters = Counters(nodes, **GENEROUS_TIMEOUTS)
     for user in range(20):
-        counters.increment_many({f"a/{user}": 1, "team": {"max": 9}, f"b/{user}": {"max": 1}})
+        counters.increment_many(
+            {f"a/{user}": {"amount": 1}, "team": {"max": 9}, f"b/{user}": {"max": 1}}
+        )
     assert len(nodes[counters.node_for("team")].requests) == 20
     counters.close()
 

@@ -47,6 +47,8 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
 
     fields: dict[str, object] = {"counts": {}}
     if is_lenient:
+        if any(entry.bounds for entry in write.entries):
+            raise Invalid("a batch with min or max is all or nothing, and so cannot be lenient")
         numbers = list(entries)
         for position, rejection in writer.store.find_rejections(write).items():
             rejections[numbers[position]] = rejection

@@ -92,7 +92,7 @@ class UniqueIndex:
         return estimate(self._sketch(counter, window))
 
     def add(self, replica: str, name: Name, window: int, member: str, now: float) -> None:
-        """Add a member to a window. Unless that changes the window's sketch, write nothing."""
+        """Add a member to a window. Unless that changes the window's sketch, write no row."""
         if not self.salts:
             self._table.write(replica, Salt(int(now), self._new_salt()), 1)
         text = f"{min(self.salts).text}{member}".encode(errors="surrogatepass")
@@ -101,6 +101,8 @@ class UniqueIndex:
             shard, old = self._find_open_shard(replica, name.counter, window)
             amounts = blocks.add(old, window, 1)._replace(hashes=array("q", [*old.hashes, new]))
             self._table.write(replica, shard, amounts)
+        else:
+            self._table.issue_seq(replica)  # or else a write's id would tell which hashes are small
 
     def _find_open_shard(self, replica: str, counter: str, window: int) -> tuple[Shard, Amounts]:
         for shard, amounts in reversed(self._counts.find_block(counter, window).items()):

@@ -153,8 +153,8 @@ class Policy:
 def _keep_by_prefix(rules: tuple[Rule, ...], width: Width) -> dict[str, int]:
     """Return what the rules say about one width, with the longest prefix first."""
     keeps = {LIMITER_PREFIX: LIMITER_KEEP}
-    texts = width.text, width.text.removesuffix(UNIQUE)  # a rule for 1d covers 1d:unique too
-    keeps |= {rule.prefix: rule.keep for rule in rules if rule.width.text in texts}
+    for text in width.text.removesuffix(UNIQUE), width.text:  # a rule for 1d covers 1d:unique too
+        keeps |= {rule.prefix: rule.keep for rule in rules if rule.width.text == text}
     return {prefix: keeps[prefix] for prefix in sorted(keeps, key=len, reverse=True)}
 
 

@@ -65,3 +65,8 @@ def test_a_retry_succeeds_although_the_limit_has_been_reached_since(node):
 def test_malformed_bounds_change_nothing(node, value):
     assert post(node, {"good": 1, "a": value}).status_code == 400
     assert node.get("/counts").json()["counts"] == {}
+
+
+def test_a_batch_with_bounds_cannot_be_lenient(node):
+    batch, lenient = {"credit": {"amount": -5, "min": 0}, "used": 5}, "handling=lenient"
+    assert node.post("/increments", json=batch, headers={"Prefer": lenient}).status_code == 400

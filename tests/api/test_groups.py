@@ -6,6 +6,7 @@ import sqlite3
 
 import pytest
 
+from counter.model.windows import Policy
 from tests.api.callers import bearer
 from tests.helpers import get_problem
 
@@ -66,6 +67,15 @@ def test_a_group_goes_back_only_as_far_as_all_of_its_counters(clock, start_node)
     assert node.get("/counts?by=1&format=csv").text.splitlines()[1:] == [
         "v/*@1d,2027-01-15T00:00:00Z,2"
     ]
+
+
+def test_a_group_is_not_cut_short_by_the_retention_of_another(clock, start_node):
+    node = start_node(keep=["free/@1d=1"])
+    node.post("/increments", json={"free/a@1d": 1, "paid/a@1d": 5})
+    clock.now += 5 * 86_400
+    policies = frozenset([Policy.parse(node.app.config.keep)])
+    node.app.store.collector.expire_windows(policies, clock.now, clock.now)
+    assert "paid/*@1d,2027-01-15T00:00:00Z,5" in node.get("/counts?by=1&format=csv").text
 
 
 def fill(node, rng):

@@ -1,7 +1,10 @@
 """Unique counters over HTTP. tests/crdt/test_sketches.py has large sets and several nodes."""
 
+import itertools
+
 import pytest
 
+from counter.crdt.table import WriteId
 from tests.api.callers import bearer, is_replay
 from tests.helpers import get_problem
 
@@ -108,3 +111,14 @@ def test_a_public_page_may_add_one_member_and_nothing_else(clock, start_with_tok
     assert not node.post(f"/increment/{USERS}?member=c&at=2027-01-14").ok
     assert not node.post("/increments", json={USERS: ["c", "d"]}).ok
     assert node.get(f"/count/{USERS}", headers=bearer("owner")).json()["count"] == 2
+
+
+def test_ids_do_not_tell_whether_a_member_was_new(clock, node):
+    ids = [node.post(f"/increment/{USERS}?member={each}").json()["id"] for each in "aabac"]
+    seqs = [WriteId.parse(text).seq for text in ids]
+    assert len({later - earlier for earlier, later in itertools.pairwise(seqs)}) == 1
+
+
+def test_a_rule_for_unique_counters_beats_a_later_one_for_their_width(clock, start_node):
+    node = start_node(keep=["@1d:unique=30", "@1d=2"])
+    assert node.post(f"/increment/{USERS}?member=a&at=2027-01-10").ok
