@@ -18,10 +18,11 @@ from pathlib import Path
 
 from counter.config import Config
 from counter.errors import ConfigError, Invalid, Reason, Rejected
-from counter.model.names import PLAIN, Name, parse_width
+from counter.model.names import PLAIN, Name, parse_name, parse_width
 from counter.process.system import is_loopback, parse_ip, split_address
 
 EVERYONE = "-"
+OVERFLOW = "(other)"  # as in views/(other)@1d
 COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")  # a prefix may be #tag or c#/
 
 HOST = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]*?)\.?)(?::[0-9]*)?", re.ASCII)
@@ -61,14 +62,14 @@ class Grant:
         """Return whether the caller may change a counter in any way."""
         return name.counter.startswith(self.write)
 
-    def may_count(self, name: Name) -> bool:
-        """Return whether the caller may add 1 to a counter."""
+    def find_overflow(self, name: Name) -> Name | None:
+        """If the caller may add 1 to a counter, return where that goes when it does not fit."""
         for line in self.count:
-            prefix, _, suffix = line.partition("@")
+            prefix, at_sign, suffix = line.partition("@")
             width = parse_width(suffix) if suffix else PLAIN
             if name.counter.startswith(prefix) and name.width == width:
-                return True
-        return False
+                return parse_name(f"{prefix}{OVERFLOW}{at_sign}{suffix}")
+        return None
 
     def readable_under(self, prefix: str) -> tuple[str, ...]:
         """Return the parts of a prefix that the caller may list."""

@@ -98,8 +98,9 @@ class Lifecycle:
             others = [p for p in self.peers.active() if p.has_responded is not False]
             is_done = self.uptime_s > SPARE_WAIT_S or all(peer.has_synced for peer in others)
             return None if is_done else CATCHING_UP
+        complete = [peer for peer in peers if peer.has_joined and not peer.member.has_silent_seeds]
         # A peer that is itself still joining may have counts too, from its data file.
-        sources = [peer for peer in peers if peer.is_established or not peer.has_synced]
+        sources = complete + [peer for peer in peers if not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
             self._waiting_since = self.clock.monotonic()
             return CATCHING_UP

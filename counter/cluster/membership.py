@@ -75,11 +75,6 @@ class Peer:
         return self.is_active and self.has_responded is True
 
     @property
-    def is_established(self) -> bool:
-        """Whether it has joined, and has not done so by giving up on a seed."""
-        return self.has_joined and not self.member.has_silent_seeds
-
-    @property
     def has_synced(self) -> bool:
         """Whether we have ever had everything that it had."""
         return self.synced_until is not None

@@ -155,12 +155,27 @@ def test_invalid_token_does_not_get_the_public_permissions(node, authorization):
     assert node.get("/count/views/a", headers={"Authorization": authorization}).status_code == 401
 
 
+OVERFLOW = "views/(other)@1d"
+
+
+def view(node, page):
+    """Count an anonymous view, and return the name of the counter that got it."""
+    return node.post(f"/increment/views/{page}@1d").json()["name"]
+
+
 @pytest.mark.parametrize("limit", ["max_counters", "max_windows"])
-def test_flood_leaves_half_of_a_limit_to_the_owner(start_with_tokens, limit):
-    node = start_with_tokens(TOKENS, **{limit: 4})
-    statuses = [node.post(f"/increment/views/{page}@1d").status_code for page in "abca"]
-    assert statuses == [200, 200, 507, 200]
+def test_flood_overflows_at_half_of_a_limit_and_keeps_the_total(clock, start_with_tokens, limit):
+    node = start_with_tokens(TOKENS, **{limit: 6})
+    assert [view(node, page) == OVERFLOW for page in "abcdea"] == [0, 0, 0, 1, 1, 0]
+    assert node.get("/sum?prefix=views/", headers=OWNER).json()["total"] == 6
     assert node.post("/increments", json={"a@1d": 1, "b@1d": 1}, headers=OWNER).ok
+
+
+def test_members_overflow_too(clock, start_with_tokens):
+    node = start_with_tokens("read owner\ncount - v/@1d:unique\n", max_counters=2)
+    for page, member in zip("abcd", "xxyz", strict=True):
+        assert node.post(f"/increment/v/{page}@1d:unique", data={"member": member}).ok
+    assert node.get("/counts?by=1", headers=OWNER).json()["counts"] == {"v/*@1d:unique": 3}
 
 
 def count_as_owner(node, name, days_ago):
@@ -172,25 +187,25 @@ def count_as_owner(node, name, days_ago):
 def test_flood_does_not_stop_an_existing_page_from_starting_a_day(start_with_tokens, limit):
     node = start_with_tokens(TOKENS, **{limit: 10})
     count_as_owner(node, "views/home@1d", days_ago=2)
-    statuses = [node.post(f"/increment/views/spam-{n}@1d").status_code for n in range(6)]
-    assert statuses == [200] * 4 + [507] * 2
-    assert node.post("/increment/views/home@1d").json()["count"] == 1
+    assert [view(node, f"spam-{n}") == OVERFLOW for n in range(6)] == [0, 0, 0, 0, 1, 1]
+    assert view(node, "home") == "views/home@1d"
 
 
 def test_flood_gets_no_new_share_on_the_next_day(start_with_tokens):
     node = start_with_tokens(TOKENS, max_counters=4)
     for page in "ab":
         count_as_owner(node, f"views/{page}@1d", days_ago=2)
-    assert get_problem(node.post("/increment/views/c@1d")) == (507, "counters-full")
-    assert node.delete("/count/views/a@1d", headers=OWNER).ok
-    assert node.post("/increment/views/c@1d").ok
+    assert view(node, "c") == OVERFLOW
+    for name in "views/a@1d", OVERFLOW:
+        assert node.delete(f"/count/{name}", headers=OWNER).ok
+    assert view(node, "c") == "views/c@1d"
 
 
 def test_existing_pages_leave_the_last_windows_to_the_owner(start_with_tokens):
-    node = start_with_tokens(TOKENS, max_windows=10)
-    for page in range(9):
+    node = start_with_tokens(TOKENS, max_windows=20)
+    for page in range(18):
         count_as_owner(node, f"views/{page}@1d", days_ago=2)
-    assert get_problem(node.post("/increment/views/0@1d")) == (507, "windows-full")
+    assert view(node, 0) == OVERFLOW
     assert node.post("/increment/billing@1d", headers=OWNER).ok
 
 
