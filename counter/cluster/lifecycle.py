@@ -98,7 +98,7 @@ class Lifecycle:
             others = [p for p in self.peers.active() if p.has_responded is not False]
             is_done = self.uptime_s > SPARE_WAIT_S or all(peer.has_synced for peer in others)
             return None if is_done else CATCHING_UP
-        complete = [peer for peer in peers if peer.has_joined and not peer.member.has_silent_seeds]
+        complete = [peer for peer in peers if peer.has_joined and not peer.member.silent_seeds]
         # A peer that is itself still joining may have counts too, from its data file.
         sources = complete + [peer for peer in peers if not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
@@ -106,7 +106,7 @@ class Lifecycle:
             return CATCHING_UP
         if any(isinstance(error, PeerRefused) for error in seed_errors):
             return "a seed refuses it"
-        awaited = [peer for peer in peers if peer.member.has_silent_seeds or not peer.has_synced]
+        awaited = [peer for peer in peers if peer.member.silent_seeds or not peer.has_synced]
         if seed_errors or awaited:
             has_timed_out = self.clock.monotonic() >= self._waiting_since + self.config.join_timeout
             return None if has_timed_out else "a seed or a former peer has not responded"

@@ -179,7 +179,8 @@ class Seeds:
             for outcomes in self._outcomes.values():
                 errors = {address: error for address, error in outcomes.items() if error}
                 if _families(errors) == _families(outcomes):
-                    silent.update(errors)
+                    ipv4 = {address: errors[address] for address in errors if address[0] != "["}
+                    silent.update(ipv4 or errors)  # so that each node is listed once
         return silent
 
 

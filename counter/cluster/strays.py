@@ -4,8 +4,8 @@
     2. S is pointed at a cluster that keeps 400 days.
     3. If the others merged that cutoff, they would delete 393 days. So they refuse all of S's rows.
 
-But S may also have been the cluster's only node, before the retention was raised. Its cutoff is
-then simply history. The two cases differ in that most nodes already have such a cutoff.
+But S may instead have founded the cluster, before the retention was raised. Most nodes then have
+its cutoff already, and so the others accept it too.
 """
 
 import statistics
@@ -21,20 +21,20 @@ from counter.model.windows import Calendar, Policy, Scope, longest_keeps
 
 def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: float) -> None:
     """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
-    for _, _, replica, slot, window in sync.rows or ():
-        if isinstance(slot, Cutoff) and slot.is_solo and window and replica not in own:
+    for row in sync.rows or ():
+        if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
             others = [peer for peer in peers.known() if peer.id != sync.sender.id]
             vectors = [peer.vector for peer in others if peer.vector or not peer.is_reachable]
             vectors += [sync.vector, own] if own else [sync.vector]  # an empty node has no say
-            has_majority = sum(replica in vector for vector in vectors) > len(vectors) / 2
-            if not has_majority and window > _first_kept(slot.scope, now, peers, calendar):
+            has_most = 2 * sum(map(row.is_in, vectors)) > len(vectors) + peers.own.silent_seeds
+            if not has_most and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
                 names = f"{slot.scope.prefix}*@{slot.scope.width}"
                 detail = f"a stray node has deleted windows of {names} that the cluster keeps"
                 raise Rejected(Reason.NOT_A_PEER, detail)
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
-    """Return the oldest window in a scope that any member keeps, by the clocks of most."""
+    """Return the oldest window in a scope that any node keeps, by the clocks of most."""
     members, width = peers.known(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
     keeps = longest_keeps(frozenset(map(Policy.parse, rules)), width)

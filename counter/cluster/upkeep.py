@@ -107,15 +107,16 @@ class Upkeep:
         ttl_s = self.config.idempotency_window
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(statistics.median_low(clocks))  # despite a slow clock
-        elif not self.peers.own.has_silent_seeds:
+        elif not self.peers.own.silent_seeds:
             self.store.collector.expire_keys(key_expiry_time(clocks, members, ttl_s))
 
-        knows_most_clocks = len(clocks) > (1 + len(members)) / 2  # so at least one is right
-        if knows_most_clocks and not self.peers.own.has_silent_seeds:
-            earliest = min(clocks + self.peers.read_clocks(restarting)) - EXPIRY_GRACE_S
+        clocks += self.peers.read_clocks(restarting)
+        knows_most_clocks = len(clocks) > (1 + len(members + restarting)) / 2  # so one is right
+        if knows_most_clocks and not self.peers.own.silent_seeds:
+            earliest, median = min(clocks) - EXPIRY_GRACE_S, statistics.median_low(clocks)
             rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
             policies, is_solo = frozenset(map(Policy.parse, rules)), len(rules) == 1
-            self.store.collector.expire_windows(policies, earliest, max(clocks), is_solo)
+            self.store.collector.expire_windows(policies, earliest, median, is_solo)
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""
@@ -123,7 +124,7 @@ class Upkeep:
         # A peer that is still joining is sent no rows.
         are_all_present = all(peer.is_reachable and peer.has_joined for peer in members)
         has_garbage = self.store.usage().garbage_rows > 0
-        if not has_garbage or not are_all_present or self.peers.own.has_silent_seeds:
+        if not has_garbage or not are_all_present or self.peers.own.silent_seeds:
             return
         # After this, they have our resets, and we have all that they counted before those.
         late = self.pull_from(members, PULL_TIMEOUT_S)

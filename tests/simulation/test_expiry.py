@@ -471,3 +471,67 @@ def test_raising_keep_does_not_spread_a_cutoff_to_other_counters(network, disks)
         network.run(15)
     network.run(FREED_WITHIN_S)
     assert [node.count("kept/a@1m", EPOCH_S) for node in network.alive()] == [3, 3, 3]
+
+
+def test_a_minority_that_starts_while_cut_off_deletes_nothing(network):
+    network.min_pause_s = 1.0
+    seeds = ["h1:1", "h2:1", "h3:1", "h4:1", "h5:1"]
+    first, *_ = [network.start(address, seeds[:3], keep=LONG_KEEP) for address in seeds[:3]]
+    first.increment("visits@1m", 7)
+    cut_off, _ = [network.start(address, seeds) for address in seeds[3:]]
+    network.partition(seeds[3:])
+    cut_off.increment("other@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.heal()
+    network.run(20)
+    assert read_first_minute(first) == 7
+
+
+def test_a_majority_does_without_a_seed_that_never_starts(network):
+    seeds = ["h1:1", "h2:1", "h3:1"]
+    node, _ = [network.start(address, seeds) for address in seeds[:2]]
+    node.increment("visits@1m", 7)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    assert node.count("visits@1m", EPOCH_S) == 0
+
+
+def test_a_stray_whose_backup_began_the_cluster_cannot_delete_windows(network, disks):
+    stray = network.start("h9:1")
+    stray.increment("visits@1m", 7)
+    network.run(3)
+    node = network.start("h1:1", file=stray.back_up(), keep=LONG_KEEP)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    restart(network, stray, ["h1:1"], keep=LONG_KEEP)
+    network.run(20)
+    assert read_first_minute(node) == 7
+
+
+def test_a_new_node_that_hears_a_stray_first_waits_for_its_other_seed(network, stray):
+    restart(network, stray, ["h1:1"], keep=LONG_KEEP)
+    node = network.start("h3:1", ["h1:1", "h9:1"], keep=LONG_KEEP)
+    network.partition(["h1:1", "h2:1"])
+    network.run(2)
+    network.heal()
+    network.run(20)
+    assert read_first_minute(node) == 7
+
+
+def test_a_fast_clock_deletes_nothing_at_the_first_node_of_a_cold_start(network, disks):
+    network.clock_errors["h1:1"] = 86_400
+    first = network.start("h1:1", keep=LONG_KEEP)
+    others = [network.start(address, ["h1:1"], keep=LONG_KEEP) for address in ("h2:1", "h3:1")]
+    others[0].increment("visits@1m", 7)
+    network.run(20)
+    for node in *others, first:
+        network.shut_down(node.address)
+    first = restart(network, first, keep=LONG_KEEP)
+    network.run(20)
+    assert first.count("visits@1m", EPOCH_S) == 7
+
+
+def test_a_deleted_window_is_an_error_also_when_it_is_the_current_one(network):
+    node = network.start("h1:1")
+    node.increment("visits@1m", 7)
+    network.run(5 * 60)
+    network.clock_errors["h1:1"] = -5 * 60
+    assert node.request("GET /count/visits@1m").problem == "window-expired"

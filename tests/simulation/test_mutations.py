@@ -123,7 +123,7 @@ CAUGHT_BY_SCENARIOS = {
         resets.test_resetting_each_window_in_turn_leaves_no_rows,
     ),
     "a stray node's cutoffs are accepted": (
-        (strays.check, "if not has_majority", "if False"),
+        (strays.check, "if not has_most", "if False"),
         partial(
             expiry.test_a_stray_node_cannot_make_the_others_hide_or_delete_windows, is_a_copy=False
         ),
@@ -155,15 +155,15 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_short_keep_deletes_nothing_while_the_other_node_restarts,
     ),
     "the clock of a restarting member is ignored": (
-        (Upkeep.expire, "self.peers.read_clocks(restarting)", "[]"),
+        (Upkeep.expire, "self.peers.read_clocks(restarting)", "clocks"),
         clocks.test_a_fast_clock_expires_nothing_while_the_other_node_restarts,
     ),
     "the fastest clock decides": (
-        (Upkeep.expire, "earliest = min(", "earliest = max("),
+        (Upkeep.expire, "= min(clocks) -", "= max(clocks) -"),
         partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
     ),
     "a minority of the clocks is enough": (
-        (Upkeep.expire, "len(clocks) > (1 + len(members)) / 2", "True"),
+        (Upkeep.expire, "len(clocks) > (1 + len(members + restarting)) / 2", "True"),
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a jump of the clock is believed at once": (
