@@ -19,7 +19,7 @@ from counter.api.router import Monitor, Request
 from counter.api.writes import CHANGE, CONCERN, Writer, render_result, require_windows
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
-from counter.model.names import PLAIN, Name, parse_name
+from counter.model.names import PLAIN, parse_name
 from counter.model.windows import Calendar, Span
 from counter.store.operations import Action, Entry
 
@@ -85,7 +85,7 @@ def _parse_entries(
             if type(value) is int and abs(value) <= MAX_AMOUNT:
                 entry = writer.new_entry(name, value, at, now)
             else:
-                entry = writer.parse_entry(name, _to_options(name, value, is_reset), at, now)
+                entry = writer.parse_entry(name, _to_options(value, is_reset), at, now)
             if is_reset and at:
                 _require_whole_window(entry, at, writer.calendar)
             entries[number] = entry
@@ -108,15 +108,15 @@ def _list_items(body: bytes) -> list[Item]:
         elif value and all(isinstance(pair, list) and len(pair) == 2 for pair in value):
             items += [(text, time, amount) for time, amount in value]
         else:
-            raise Invalid(f"{text!r}: expected an amount, or a list of [TIME, AMOUNT]")
+            raise Invalid(f"{text!r}: expected an amount, or a list of members or [TIME, AMOUNT]")
     if not 0 < len(items) <= MAX_BATCH:
         raise Invalid(f"the body must be a JSON object of names with 1 to {MAX_BATCH} amounts")
     return items
 
 
-def _to_options(name: Name, value: object, is_reset: bool) -> Query:
+def _to_options(value: object, is_reset: bool) -> Query:
     """Return a member or an object as the parameters of a single increment, or raise Invalid."""
-    if isinstance(value, str) and name.width.is_unique and not is_reset:
+    if isinstance(value, str) and not is_reset:
         return Query(member=value)
     if isinstance(value, dict) and value and value.keys() <= set(CHANGE) and not is_reset:
         return Query({key: encode_json(number) for key, number in value.items()})

@@ -41,7 +41,7 @@ def group(snapshots: list[Snapshot], pattern: str, by: str) -> list[tuple[str, l
     for snapshot in snapshots:
         base, at_sign, width = snapshot.counter.partition("@")
         own = base.split("/")
-        segments = [own[n] if n in positions else shared[n] for n in range(len(own[: len(shared)]))]
+        segments = [own[n] if n in positions else part for n, part in enumerate(shared[: len(own)])]
         if len(own) > len(shared) and len(shared) - 1 in positions:
             segments.append("*")  # orders/* is another group than orders
         groups["/".join(segments) + at_sign + width].append(snapshot)

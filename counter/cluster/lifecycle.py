@@ -20,7 +20,7 @@ from counter.store.store import Store
 log = logging.getLogger("counter.node")
 
 HOLD_S = 2.0  # this soon after the start, a request waits for the node to join
-SPARE_WAIT_S = 1.5  # less than that, so that a frozen peer makes no request fail
+SPARE_WAIT_S = 1.5  # for a spare replica; below HOLD_S, so a frozen peer fails no request
 HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
 LEAVE_TIMEOUT_S = 1.0
 CATCHING_UP = "it is fetching the counts from a peer"
@@ -193,7 +193,7 @@ class Lifecycle:
         if not members and not self.peers.has_full_copy and not skip_dead:  # it has met nobody
             missing = list(self.seeds.silent())
         if missing:
-            detail = f"{', '.join(missing)} may be counting out of reach; fresh=active does without"
+            detail = f"{', '.join(missing)} may be counting out of reach; fresh=active skips them"
             raise Rejected(Reason.PEERS_DEAD, detail)
         if late := self.replicator.pull_from(peers, deadline - self.clock.monotonic()):
             addresses = ", ".join(peer.address for peer in late)

@@ -111,7 +111,7 @@ class Signer:
         self._secrets = lines
 
     def derive_salt(self) -> str:
-        """Return a text that all nodes with this secret have in common, and nobody else knows."""
+        """Return a salt for unique counters. Without a secret or tokens, anyone can compute it."""
         return hmac.digest(self._secrets[0], b"salt", "sha256").hex()
 
     def begin(self, path: str) -> ExchangeKey:

@@ -4,13 +4,13 @@ A node never stores a member, only its hash. It appends the hash to its shard fo
 the shard's amount is the number of hashes. So a shard of a unique counter is replicated, saved,
 reset and expired like any other. But a count is the size of a union, not a sum:
 
-    replica A, Monday     alice, bob       Monday has 3 members, and so have both days together
+    replica A, Monday     alice, bob       Monday has 3 members, and the two days also 3
     replica B, Monday     bob, carol
     replica B, Tuesday    alice
 
-A *sketch* of a set is its 20,000 smallest hashes, and a hash that would not enter its window's
-sketch is dropped. Hashes are evenly spread, so if the sketch covers 2% of their range, the set has
-about a million members. Such a window keeps 100,000 hashes, and one with a billion 240,000.
+A window's *sketch* is its 20,000 smallest hashes. If they span 2% of the range of all hashes, it
+has about a million members. A hash is stored only if it enters the sketch, but stays when smaller
+ones displace it. So a million members take 100,000 hashes, and a billion 240,000.
 
 Whoever could predict hashes could choose members with small ones, and so inflate the estimate.
 The hash therefore has a secret *salt*, which is a row in the table.
