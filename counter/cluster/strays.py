@@ -5,7 +5,7 @@
     3. If the others merged that cutoff, they would delete 393 days. So they refuse all of S's rows.
 
 But S may instead have founded the cluster, before the retention was raised. Most nodes then have
-its cutoff already, and so the others accept it too.
+its cutoff already, and so the others accept it too. Empty nodes do not count either way.
 """
 
 import statistics
@@ -23,11 +23,11 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
     """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
     for row in sync.rows or ():
         if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
-            others = [peer for peer in peers.known() if peer.id != sync.sender.id]
-            vectors = [peer.vector for peer in others if peer.vector or not peer.is_reachable]
-            vectors += [sync.vector, own] if own else [sync.vector]  # an empty node has no say
-            has_most = 2 * sum(map(row.is_in, vectors)) > len(vectors) + peers.own.silent_seeds
-            if not has_most and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
+            others = [p for p in peers.known() + peers.restarting() if p.id != sync.sender.id]
+            having = 1 + sum(peer.is_reachable and row.is_in(peer.vector) for peer in others)
+            nodes = 1 + bool(own) + sum(bool(p.vector) or not p.is_reachable for p in others)
+            is_minority = having <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2
+            if is_minority and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
                 names = f"{slot.scope.prefix}*@{slot.scope.width}"
                 detail = f"a stray node has deleted windows of {names} that the cluster keeps"
                 raise Rejected(Reason.NOT_A_PEER, detail)
@@ -35,7 +35,7 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
     """Return the oldest window in a scope that any node keeps, by the clocks of most."""
-    members, width = peers.known(), parse_width(scope.width)
+    members, width = peers.known() + peers.restarting(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
     keeps = longest_keeps(frozenset(map(Policy.parse, rules)), width)
     shared = [each for each in keeps if each.includes(scope.prefix) or scope.includes(each.prefix)]

@@ -112,11 +112,11 @@ class Upkeep:
 
         clocks += self.peers.read_clocks(restarting)
         knows_most_clocks = len(clocks) > (1 + len(members + restarting)) / 2  # so one is right
-        if knows_most_clocks and not self.peers.own.silent_seeds:
-            earliest, median = min(clocks) - EXPIRY_GRACE_S, statistics.median_low(clocks)
-            rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
-            policies, is_solo = frozenset(map(Policy.parse, rules)), len(rules) == 1
-            self.store.collector.expire_windows(policies, earliest, median, is_solo)
+        may_decide = knows_most_clocks and not self.peers.own.silent_seeds
+        earliest = min(clocks) - EXPIRY_GRACE_S if may_decide else 0  # 0 only follows the cutoffs
+        rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
+        policies, now = frozenset(map(Policy.parse, rules)), statistics.median_low(clocks)
+        self.store.collector.expire_windows(policies, earliest, now, is_solo=len(rules) == 1)
 
     def collect_garbage(self) -> None:
         """Free deleted counters. One call leaves tombstones, and the next one purges those."""

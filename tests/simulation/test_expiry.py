@@ -535,3 +535,26 @@ def test_a_deleted_window_is_an_error_also_when_it_is_the_current_one(network):
     network.run(5 * 60)
     network.clock_errors["h1:1"] = -5 * 60
     assert node.request("GET /count/visits@1m").problem == "window-expired"
+
+
+def test_members_that_are_restarting_keep_their_say_against_a_stray(network, stray):
+    remaining = network.start("h3:1", ["h1:1"])  # with the stray's own short --keep
+    restart(network, stray, ["h3:1"])
+    network.run(20)
+    for address in "h1:1", "h2:1":
+        network.shut_down(address)
+    network.run(10)
+    assert remaining.count("visits@1m", EPOCH_S) == 7
+
+
+def test_a_node_that_may_not_expire_windows_still_follows_the_others(network, trio):
+    """It knows no clock of the three nodes that have left before it came."""
+    trio[0].increment("visits@1m", 7)
+    for address in "h4:1", "h5:1", "h6:1":
+        network.start(address, ["h1:1"])
+        network.run(2)
+        network.shut_down(address)
+    network.shut_down("h3:1")
+    node = network.start("h7:1", ["h1:1"])
+    network.run(2 * 60 + FREED_WITHIN_S)
+    assert node.count("visits@1m", EPOCH_S) == 0
