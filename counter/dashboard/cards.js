@@ -9,12 +9,17 @@ import {createLink, createPageLink} from "dashboard/view.js";
 
 const NO_HISTORY = "To keep a history, count in a name with a window, such as visits@1d.";
 
+/** Return whether a tile lists its entries. A lone "visitors/all" would repeat its total. */
+export function hasList({group, rows}) {
+  return !group.isCounter && !(group.isUnique && rows?.length <= 1);
+}
+
 export function createTile(report) {
   const {group, total, rows} = report;
   const title = create("h2", {}, createPageLink(group.link, group.title));
   const tile = styled("section", "tile card", createSummary(report, title));
   if (total) tile.append(createChart(report), ...createHint(report));
-  if (rows?.length > 0) {
+  if (hasList(report) && rows?.length > 0) {
     const all = createPageLink(group.link, `See all ${formatCount(total.size)}`);
     const heading = styled("div", "heading", create("h3", {}, `Top in ${group.title}`), all);
     tile.append(styled("div", "top", heading, createRows(report)));

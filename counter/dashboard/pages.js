@@ -1,7 +1,7 @@
 // Decides what a view shows: a tile for each group, or the page of one group.
 
 import {ApiError, DEFAULT_NAME} from "dashboard/api.js";
-import {createPage, createTile} from "dashboard/cards.js";
+import {createPage, createTile, hasList} from "dashboard/cards.js";
 import {styled} from "dashboard/dom.js";
 import {Group, loadGroups, loadSplits} from "dashboard/groups.js";
 import {Period, parseWallClock} from "dashboard/periods.js";
@@ -43,7 +43,7 @@ async function loadTiles(get, view, groups) {
 
 /** Tiles with a list come first, so that a row's tiles are equally tall. Then larger totals. */
 function compareTiles(one, other) {
-  if (one.group.isCounter !== other.group.isCounter) return one.group.isCounter ? 1 : -1;
+  if (hasList(one) !== hasList(other)) return hasList(one) ? -1 : 1;
   return Number(other.total?.value ?? 0) - Number(one.total?.value ?? 0);
 }
 

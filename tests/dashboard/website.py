@@ -48,7 +48,7 @@ def send_visits(node, visits):
         batch = {}
         for time, page, host, visitor in visits[first : first + BATCH]:
             batch.setdefault(f"views/{page}@1d", []).append([time, 1])
-            batch.setdefault("visitors@1d:unique", []).append([time, visitor])
+            batch.setdefault("visitors/all@1d:unique", []).append([time, visitor])
             if host:
                 batch.setdefault(f"referrers/{host}@1d", []).append([time, 1])
         node.post("/increments", json=batch).raise_for_status()
