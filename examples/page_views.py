@@ -23,7 +23,8 @@ views = counters.buffer()
 def count_view(response: Response) -> Response:
     # Counting 404s would let any crawler create counters.
     if request.endpoint == "page" and response.status_code == 200:
-        views.add(escape_name(f"views{request.path}") + DAILY)
+        path = request.path.strip("/")  # /page and /page/ are one page, as in count_views.js
+        views.add(escape_name(f"views/{path}") + DAILY)
     return response
 
 

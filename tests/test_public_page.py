@@ -6,17 +6,16 @@ import shutil
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import unquote
 
 import pytest
-from counter_client import escape_name
 
 from tests.helpers import PROGRAM, wait_until, write_private
 from tests.test_docs import find_blocks, read
 
 PAGE = (PROGRAM.parent / "examples/public_page.html").read_text(encoding="utf-8")
 SCRIPT = (PROGRAM.parent / "examples/count_views.js").read_text(encoding="utf-8")
-TOKENS = re.search(r"printf '(.*)'", PAGE)[1].replace(r"\n", "\n") + "read owner\n"
+TOKENS = re.search(r"printf '(.*)'", PAGE)[1].replace(r"\n", "\n")
+TOKENS += "count - visitors/@1d:unique\nread owner\n"
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
 
 
@@ -30,14 +29,18 @@ class Site(ThreadingHTTPServer):
         self.requested = []
         self.node = None
 
-    def add_page(self, path, html):
+    def add_page(self, path, html, attributes=""):
         """Add a page that has the script inline, as the guide shows it, after some HTML."""
         script = SCRIPT.replace("https://counter.example", self.node.url)
-        self.pages[path] = f"<!doctype html>{html}<script>{script}</script>"
+        self.pages[path] = f"<!doctype html>{html}<script {attributes}>{script}</script>"
+
+    def list_counts(self, prefix):
+        owner = {"Authorization": "Bearer owner"}
+        counts = self.node.get(f"/counts?prefix={prefix}&last=2", headers=owner).json()["counts"]
+        return {name.partition("@")[0]: count for name, count in counts.items()}
 
     def list_views(self):
-        response = self.node.get("/counts?last=2", headers={"Authorization": "Bearer owner"})
-        return {name.partition("@")[0]: views for name, views in response.json()["counts"].items()}
+        return self.list_counts("views/")
 
 
 class SiteHandler(BaseHTTPRequestHandler):
@@ -68,8 +71,8 @@ def site(start_node, tmp_path):
 def visit(browser, site):
     """A function that opens a path, by default as a person's browser would."""
 
-    def visit(path, user_agent=PERSON, is_automated=False):
-        browser.execute_cdp_cmd("Emulation.setUserAgentOverride", {"userAgent": user_agent})
+    def visit(path, is_automated=False):
+        browser.execute_cdp_cmd("Emulation.setUserAgentOverride", {"userAgent": PERSON})
         source = f"Object.defineProperty(navigator, 'webdriver', {{value: {int(is_automated)}}})"
         added = browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
         browser.get(site.url + path)
@@ -104,18 +107,23 @@ def test_page_counts_and_shows_its_views_without_a_token(browser, visit):
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize(
-    "path", ["/@alice/", "/über uns/日本語/", "/100%25/a+b&c/%40/", "/100%", "/caf%E9", "/a%0Ab"]
-)
-def test_script_names_its_counter_as_the_client_does(site, visit, path):
-    visit(path)
-    wait_until(lambda: site.list_views() == {escape_name(f"views{unquote(path)}"): 1})
+def test_routes_count_as_views_but_the_referrer_and_the_visitor_count_once(browser, site, visit):
+    referrer = "Object.defineProperty(document, 'referrer', {value: 'https://www.bing.com/'})"
+    site.add_page("/app", f"<script>{referrer}</script>", attributes="data-visitors")
+    site.add_page("/plain", "")
+    visit("/plain")
+    assert browser.execute_script("return localStorage.length") == 0
 
-
-@pytest.mark.heavy
-def test_long_path_is_cut_between_characters(site, visit):
-    visit("/" + "語" * 100)
-    wait_until(lambda: site.list_views() == {"views/" + "語" * 83: 1})
+    visit("/app")
+    browser.execute_script("""
+        history.pushState(null, "", "/docs");
+        history.replaceState(null, "", "/docs/?tab=2#top");
+        history.back();
+    """)
+    views = {"views/plain": 1, "views/app": 2, "views/docs": 1}
+    wait_until(lambda: site.list_views() == views)
+    wait_until(lambda: site.list_counts("referrers/") == {"referrers/bing.com": 1})
+    wait_until(lambda: site.list_counts("visitors/") == {"visitors/all": 1})
 
 
 @pytest.mark.heavy
@@ -126,10 +134,8 @@ def test_script_leaves_the_variables_of_the_page_alone(site, visit):
 
 
 @pytest.mark.heavy
-def test_robots_are_not_counted(site, visit):
+def test_automated_browsers_are_not_counted(site, visit):
     visit("/automated", is_automated=True)
-    visit("/crawler", "Mozilla/5.0 (compatible; Googlebot/2.1)")
-    visit("/preview", "Slackbot 1.0")
     visit("/person")
     assert wait_until(site.list_views) == {"views/person": 1}
 

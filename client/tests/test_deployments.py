@@ -132,7 +132,7 @@ def test_page_views_example(serve, counter_node):
             requests.get(url + path)
         assert requests.get(f"{url}/stats").json() == {
             "total": 3,
-            "pages": {"/": 2, "/blog/%40alice/": 1},
+            "pages": {"/": 2, "/blog/%40alice": 1},
         }
 
 
