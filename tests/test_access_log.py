@@ -1,35 +1,156 @@
-"""examples/access_log.py, and the days in which it counts views."""
+"""examples/access_log.py, and its agreement with examples/count_views.js."""
 
-import os
-import sys
+import gzip
+import json
+import runpy
 from datetime import datetime, timedelta, timezone
+from urllib.parse import unquote
 
-from tests.helpers import PROGRAM, run_program
+import pytest
+from counter_client import Counters
 
-ROOT = PROGRAM.parent
+from tests.helpers import PROGRAM, run_program, wait_until
+
+EXAMPLES = PROGRAM.parent / "examples"
+LOADER = runpy.run_path(str(EXAMPLES / "access_log.py"))
+TODAY = datetime.now(timezone.utc).date()
+PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
+
+PATHS = {
+    "/": "",
+    "/?utm_source=mail": "",
+    "/page": "page",
+    "/page/": "page",
+    "/a//b.html": "a//b.html",
+    "/v1.2": "v1.2",
+    "/@alice/": "%40alice",
+    "/%C3%BCber%20uns/": "über uns",
+    "/100%25/a+b&c/%40": "100%25/a+b&c/%40",
+    "/100%": "100%25",
+    "/caf%E9": "caf\ufffd",
+    "/a%0Ab%C2%85": "a%0Ab%C2%85",
+    "/a" + "%E8%AA%9E" * 100: "a" + "語" * 79,
+    "/" + "a" * 239 + "/b": "a" * 239,
+}
+REFERRERS = {
+    "https://www.Google.com/search?q=a": ["referrers/google.com@1d"],
+    "http://news.example.:8080/": ["referrers/news.example@1d"],
+    "android-app://com.slack/": ["referrers/com.slack@1d"],
+    "https://shop.blog.example/": ["referrers/shop.blog.example@1d"],
+    "https://blog.example/about": [],
+    "http://www.blog.example/": [],
+    "about:blank": [],
+}
+ROBOTS = [
+    "",
+    "check_http/v2.2 (monitoring-plugins 2.2)",
+    "curl/8.5.0",
+    "facebookexternalhit/1.1",
+    "Mozilla/5.0 (compatible; Googlebot/2.1)",
+    "Mozilla/5.0 (X11; Linux x86_64) HeadlessChrome/140.0",
+    "Mozilla/5.0 (Macintosh) Safari/605.1.15 Applebot/0.1",
+    "Mozilla/5.0 (X11; Linux x86_64) Chrome/140.0 StatusCake",
+    "Mozilla/5.0 zgrab/0.x",
+]
+# The path, referrer and user agent of a request to blog.example, and the counters that it adds to.
+REQUESTS = {
+    **{(path, "", PERSON): [f"views/{name}@1d"] for path, name in PATHS.items()},
+    **{("/", url, PERSON): ["views/@1d", *names] for url, names in REFERRERS.items()},
+    **{("/", "https://google.com/", robot): [] for robot in ROBOTS},
+}
+
+RUN_SCRIPT = """
+const [script, requests] = JSON.parse(require("fs").readFileSync(0, "utf8"));
+console.log(JSON.stringify(requests.map(([path, referrer, userAgent]) => {
+  const sent = [];
+  require("vm").runInNewContext(script, {
+    location: new URL(`https://www.blog.example${path}`),
+    document: {referrer},
+    navigator: {userAgent, sendBeacon: url => sent.push(url.split("/increment/")[1])},
+    history: {pushState() {}, replaceState() {}},
+    addEventListener() {}, TextEncoder, URLSearchParams,
+  });
+  return sent;
+})));
+"""
 
 
-def load(node, *times):
-    """Load a log with a view of /about at each time, and return what the program prints."""
-    log = "".join(f'::1 - - [{time}] "GET /about HTTP/1.1" 200 512\n' for time in times)
-    environment = os.environ | {"COUNTER_SERVERS": node.url, "PYTHONPATH": str(ROOT / "client")}
-    return run_program(sys.executable, ROOT / "examples/access_log.py", input=log, env=environment)
+def log_line(path="/about", referrer="", agent=PERSON, *, days_ago=3, time="10:00:00 +0000"):
+    stamp = f"{day(days_ago):%d/%b/%Y}:{time}"
+    return f'::1 - - [{stamp}] "GET {path} HTTP/1.1" 200 5 "{referrer or "-"}" "{agent or "-"}"\n'
 
 
-def days_ago(days):
-    return datetime.now(timezone.utc).date() - timedelta(days=days)
+def day(days_ago):
+    return TODAY - timedelta(days=days_ago)
 
 
-def test_views_count_in_the_days_of_the_cluster(start_node):
+def find_names(line):
+    try:
+        return LOADER["parse_view"](line, "blog.example").names
+    except LOADER["Skipped"]:
+        return []
+
+
+def load(node, *logs):
+    wait_until(lambda: node.app.peers.has_joined)
+    with Counters(node.url, timeout=60, deadline=120) as counters:
+        LOADER["load"](counters, [str(log) for log in logs], "blog.example")
+
+
+@pytest.fixture
+def write_log(tmp_path):
+    def write(*lines):
+        (tmp_path / "access.log").write_text("".join(lines))
+        return tmp_path / "access.log"
+
+    return write
+
+
+def test_loader_names_the_counters_in_the_table():
+    assert {request: find_names(log_line(*request)) for request in REQUESTS} == REQUESTS
+
+
+def test_script_names_the_counters_in_the_table():
+    script = (EXAMPLES / "count_views.js").read_text(encoding="utf-8")
+    output = run_program("node", "-e", RUN_SCRIPT, input=json.dumps([script, list(REQUESTS)]))
+    names = [[unquote(name) for name in sent] for sent in json.loads(output)]
+    assert dict(zip(REQUESTS, names, strict=True)) == REQUESTS
+
+
+def test_only_pages_that_were_served_are_views():
+    lines = [log_line(url) for url in ("/favicon.ico?2", "/?flav=rss20", "/blog/feed/")]
+    lines += [log_line().replace(" 200 ", " 404 "), log_line().replace("GET", "HEAD"), "nonsense"]
+    assert [line for line in lines if find_names(line)] == []
+    common_log_format = log_line().partition(' "-"')[0]
+    assert find_names(common_log_format) == ["views/about@1d"]
+
+
+def test_views_count_in_the_days_of_the_cluster(start_node, write_log):
     node = start_node(time_zone="Asia/Kathmandu")  # its days start at 18:15 UTC
-    day = f"{days_ago(3):%d/%b/%Y}"
-    load(node, f"{day}:18:14:59 +0000", f"{day}:18:15:00 +0000", f"{day}:10:15:00 -0800")
-    assert node.count(f"views/about@1d?at={days_ago(3)}") == 1
-    assert node.count(f"views/about@1d?at={days_ago(2)}") == 2
+    times = ["18:14:59 +0000", "18:15:00 +0000", "10:15:00 -0800"]
+    load(node, write_log(*(log_line(time=time) for time in times)))
+    assert node.count(f"views/about@1d?at={day(3)}") == 1
+    assert node.count(f"views/about@1d?at={day(2)}") == 2
 
 
-def test_views_that_are_too_old_are_skipped_and_reported(start_node):
+def test_views_that_are_too_old_are_skipped_and_reported(start_node, write_log, capsys):
     node = start_node(keep=["@1d=30"])
-    output = load(node, *(f"{days_ago(days):%d/%b/%Y}:10:00:00 +0000" for days in (50, 1, 40)))
-    assert "skipped 2 views: windows of 1d are kept only since" in output
+    load(node, write_log(*(log_line(days_ago=days) for days in (50, 1, 40))))
+    assert "Skipped 2 lines: too old" in capsys.readouterr().out
     assert node.get("/sum?last=all").json()["total"] == 1
+
+
+def test_the_larger_count_wins(node, write_log):
+    node.post(f"/increment/views/about@1d?at={day(3)}&amount=2")  # as the script would
+    for lines, views, referrals in [(1, 2, 1), (3, 3, 3), (3, 3, 3), (5, 5, 5), (4, 5, 5)]:
+        load(node, write_log(log_line(referrer="https://bing.com/") * lines))
+        assert node.count(f"views/about@1d?at={day(3)}") == views
+        assert node.count(f"referrers/bing.com@1d?at={day(3)}") == referrals
+
+
+def test_nothing_is_written_if_a_log_is_damaged(node, write_log, tmp_path):
+    damaged = tmp_path / "access.log.2.gz"
+    damaged.write_bytes(gzip.compress(log_line().encode())[:-10])
+    with pytest.raises(EOFError):
+        load(node, write_log(log_line()), damaged)
+    assert node.get("/counts?prefix=views/").json()["counts"] == {}

@@ -1,19 +1,11 @@
 """Periods, reports and corrections, against a real node."""
 
-import os
-import random
-import subprocess
-import sys
-from collections import Counter
 from datetime import datetime, time, timedelta, timezone
-from pathlib import Path
-from urllib.parse import unquote
 
 import pytest
 from counter_client import Refused, Sum, Unreachable
 from counter_client.testing import run_node
 
-CLIENT = Path(__file__).parents[1]
 TODAY = datetime.now(timezone.utc).date()
 
 
@@ -136,24 +128,3 @@ def test_csv_that_is_cut_short_is_an_error(scripted_node, connect, one_round):
 def test_csv_that_is_cut_short_is_fetched_from_another_node(scripted_node, connect):
     counters = connect(scripted_node(CSV_CUT_SHORT), scripted_node(CSV_COMPLETE))
     assert list(counters.rows()) == [("a", None, 1), ("b", None, 2)]
-
-
-def test_access_log_example(counter_node):
-    paths = ["/", "/blog/@ann", "/blog/a%20b", "/a.html", *(f"/v1.{n}" for n in range(9))]
-    rng = random.Random(0)
-    views = [(day(rng.randrange(3)), path) for n, path in enumerate(paths) for _ in range(20 - n)]
-    log = [f'::1 - - [{d:%d/%b/%Y}:10:05:03 +0000] "GET {p}?q HTTP/1.1" 200 1' for d, p in views]
-    not_pages = ["/favicon.ico?2", "/?flav=rss20", "/blog?a=b&feed=atom", "/blog/feed/"]
-    successes = [f'GET {url} HTTP/1.1" 200' for url in not_pages]
-    for request in (*successes, 'GET /x HTTP/1.1" 404', 'HEAD /" 200'):
-        log += [f'::1 - - [{day(0):%d/%b/%Y}:10:05:03 +0000] "{request} 1'] * 50
-    output = subprocess.check_output(
-        [sys.executable, CLIENT.parent / "examples/access_log.py", "/blog/"],
-        input="\n".join([*log, "not a request"]),
-        env=os.environ | {"COUNTER_SERVERS": counter_node, "PYTHONPATH": str(CLIENT)},
-        text=True,
-    )
-    daily = sorted(Counter(str(date) for date, _ in views).items())
-    top_ten = Counter(unquote(path) for _, path in views).most_common(10)
-    rows = [line.split(maxsplit=1) for line in output.splitlines() if line.startswith(" ")]
-    assert [(label, int(count)) for count, label in rows] == [*daily, *top_ten, ("/blog/", 37)]
