@@ -4,7 +4,7 @@
     python examples/access_log.py --site blog.example /var/log/nginx/access.log*
 
 If the logs have 70 views of /about on some day, and the nodes have 50, the count becomes 70. If the
-nodes have 70 or more, it stays. So loading a line again never counts it twice. For the same reason,
+nodes have 70 or more, it stays. So a second run never counts a line twice. For the same reason,
 two logs that each have a part of one day must be loaded together.
 
 Robots, paths and referrers are treated as in count_views.js. Visitors are not loaded, because a log
@@ -33,8 +33,10 @@ LOG_LINE = re.compile(
     rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})")?'
 )
 FEED = re.compile(r"/(feed|rss|atom)/?(\?|$)|[?&](feed|flav|format)=(rss|atom)")
-EXTENSION = re.compile(r"\.([a-z][a-z0-9]*)$")
-PAGE_EXTENSIONS = {"html", "htm", "xhtml", "php", "asp", "aspx", "jsp"}
+ASSET = re.compile(
+    r"\.(css|m?js|map|json|xml|txt|webmanifest|wasm|ico|png|jpe?g|gif|svg|webp|avif|woff2?|ttf|otf"
+    r"|eot|mp[34]|webm|ogg|swf|pdf|zip|t?gz|bz2|xz|jar|deb|rpm|exe|dmg)$|^/(api|wp-json)/"
+)
 PROGRESS_LINES = 100_000
 
 # These four are the same as in count_views.js.
@@ -79,11 +81,9 @@ class Calendar:
 
 
 def is_page(url: str) -> bool:
-    """Return True for /blog/, /about.html and /v1.2, but not for /favicon.ico or /?feed=rss2."""
-    if not url.startswith("/") or FEED.search(url):
-        return False
-    extension = EXTENSION.search(url.partition("?")[0].lower())
-    return extension is None or extension[1] in PAGE_EXTENSIONS
+    """Return True for /blog/, /about.html and /@a.b, but not for /favicon.ico or /?feed=rss2."""
+    path = url.partition("?")[0].lower()
+    return path.startswith("/") and not FEED.search(url) and not ASSET.search(path)
 
 
 def host_of(url: str) -> str | None:
@@ -105,10 +105,10 @@ def parse_view(line: str, site: str | None) -> View:
     if not fields:
         raise Skipped("not in Common or Combined Log Format")
     method, _, rest = fields["request"].partition(" ")
-    url = rest.partition(" ")[0]
+    url = re.split("[ #]", rest)[0].replace("\\x", "%")  # nginx writes raw bytes as \xC3
     # 304 means that the browser showed the page from its cache.
     if method != "GET" or fields["status"] not in ("200", "304") or not is_page(url):
-        raise Skipped("images, scripts, feeds, downloads, redirects and errors")
+        raise Skipped("images, scripts, feeds, downloads, API calls, redirects and errors")
     has_user_agent = fields["agent"] is not None
     if has_user_agent and ROBOT.search(fields["agent"]):
         raise Skipped("robots")
@@ -117,7 +117,10 @@ def parse_view(line: str, site: str | None) -> View:
     except ValueError:
         raise Skipped("the time is not like 31/Dec/2026:23:59:00 -0800") from None
 
-    names = [daily_name("views", unquote(url.partition("?")[0].removeprefix("/")))]
+    path = unquote(url.partition("?")[0].removeprefix("/"))
+    if {".", ".."} & set(path.split("/")):
+        raise Skipped("paths with . or .., which no browser sends")
+    names = [daily_name("views", path)]
     referrer = host_of(fields["referrer"] or "")
     if site and referrer and referrer != site:
         names.append(daily_name("referrers", referrer))
@@ -128,9 +131,15 @@ def read_lines(paths: list[str]) -> Iterator[str]:
     """Yield the lines of some files, which may end in .gz, or without any, of standard input."""
     if not paths:
         yield from (line.decode(errors="replace") for line in sys.stdin.buffer)
+    by_first_line: dict[bytes, str] = {}
     for path in paths:
         open_file = gzip.open if path.endswith(".gz") else open
         with open_file(path, "rb") as file:
+            first_line = file.readline()
+            if first_line and first_line in by_first_line:
+                sys.exit(f"{path} begins like {by_first_line[first_line]}; give only one of them")
+            by_first_line[first_line] = path
+            file.seek(0)
             yield from (line.decode(errors="replace") for line in file)
 
 
@@ -184,11 +193,17 @@ def write(counters: Counters, rows: list[Row]) -> Counter[str]:
     return rejected
 
 
-def load(counters: Counters, paths: list[str], site: str | None) -> None:
+def load(counters: Counters, paths: list[str], site: str | None, is_dry_run: bool = False) -> None:
     """Read all of the logs, and only then write what the nodes lack."""
     counts = count_views(read_lines(paths), site, Calendar(counters))
     if not counts:
         sys.exit("Nothing to load")
+    if is_dry_run:
+        totals: Counter[str] = Counter()
+        for (name, _), count in counts.items():
+            totals[name] += count
+        print(*(f"{count:12,} {name}" for name, count in totals.most_common(30)), sep="\n")
+        return
     if not site:
         print("Referrers are left out: --site is needed to tell them from your own pages")
     rows = find_increases(counters, counts)
@@ -203,13 +218,14 @@ def main() -> None:
     )
     parser.add_argument("logs", nargs="*", help="plain or .gz files; by default, standard input")
     parser.add_argument("--site", help="your site's host name, which is not a referrer")
+    parser.add_argument("--dry-run", action="store_true", help="only list the largest counters")
     arguments = parser.parse_args()
     site = None
     if arguments.site:
         site = host_of(arguments.site) or host_of(f"https://{arguments.site}")
     try:
         with Counters(deadline=120) as counters:
-            load(counters, arguments.logs, site)
+            load(counters, arguments.logs, site, arguments.dry_run)
     except (CounterError, OSError, EOFError, zlib.error) as error:
         sys.exit(f"Stopped: {error}\nIt is safe to run this again.")
 

@@ -23,6 +23,7 @@ PATHS = {
     "/page/": "page",
     "/a//b.html": "a//b.html",
     "/v1.2": "v1.2",
+    "/@john.doe#about": "%40john.doe",
     "/@alice/": "%40alice",
     "/%C3%BCber%20uns/": "über uns",
     "/100%25/a+b&c/%40": "100%25/a+b&c/%40",
@@ -119,6 +120,7 @@ def test_script_names_the_counters_in_the_table():
 
 def test_only_pages_that_were_served_are_views():
     lines = [log_line(url) for url in ("/favicon.ico?2", "/?flav=rss20", "/blog/feed/")]
+    lines += [log_line(url) for url in ("/api/session", "/a/../about")]
     lines += [log_line().replace(" 200 ", " 404 "), log_line().replace("GET", "HEAD"), "nonsense"]
     assert [line for line in lines if find_names(line)] == []
     common_log_format = log_line().partition(' "-"')[0]
@@ -153,4 +155,12 @@ def test_nothing_is_written_if_a_log_is_damaged(node, write_log, tmp_path):
     damaged.write_bytes(gzip.compress(log_line().encode())[:-10])
     with pytest.raises(EOFError):
         load(node, write_log(log_line()), damaged)
+    assert node.get("/counts?prefix=views/").json()["counts"] == {}
+
+
+def test_a_copy_of_a_log_is_refused(node, write_log, tmp_path):
+    copy = tmp_path / "access.log.gz"
+    copy.write_bytes(gzip.compress(log_line().encode()))
+    with pytest.raises(SystemExit, match="give only one of them"):
+        load(node, write_log(log_line()), copy)
     assert node.get("/counts?prefix=views/").json()["counts"] == {}
