@@ -100,11 +100,17 @@ function createRows({group, rows}, by) {
 }
 
 function createRowName(group, member, by) {
-  if (!by) return createPageLink(member.link, group.shorten(member));
+  if (!by) return createPageLink(member.link, describeEntry(group.shorten(member)));
   // The names that are too short to have this segment share a row, which no pattern can open.
   if (member.segments.length < by) return create("span", {}, "(none)");
   const label = member.segments.slice(by - 1).join("/").replace(/\/\*$/, "/…");
   return createPageLink(member.link, label || "/");
+}
+
+/** Explain the overflow counter, and keep a made-up name from reversing the text around it. */
+function describeEntry(name) {
+  if (name === "(other)") return "(other: no room for new names)";
+  return name.replace(/\p{Bidi_Control}/gu, "\ufffd");
 }
 
 function createSplitChoice(splits, by) {

@@ -31,11 +31,17 @@ def test_two_dates_are_inclusive(page, noon, node):
     assert page.browser.current_url.endswith("#period=2026-12-03..2026-12-04")
 
 
-def test_running_month_is_never_compared_with_its_own_days(page, start_at):
+def test_running_month_gets_no_percentage_once_it_is_longer_than_the_last(page, start_at):
     node = start_at("2027-03-31T12:00+00:00")
     count(node, "views@1d", {"2027-02-28": 4, "2027-03-01": 5, "2027-03-31": 100})
     card = read_card(page, node, "period=this-month")
-    assert card["change"] == "↑ 25% 5 before today, vs. 4 in February 2027"
+    assert card["change"] == "so far, vs. 4 in February 2027"
+
+
+def test_overflow_is_explained(page, noon, node):
+    node.post("/increments", json={"views/(other)@1d": 2, "views/home@1d": 1})
+    rows = read_card(page, node, "period=today")["rows"]
+    assert rows == [["(other: no room for new names)", "2"], ["home", "1"]]
 
 
 def test_monthly_counter_is_read_in_whole_months(page, noon, node):

@@ -11,7 +11,7 @@ FIRST_VISIT = datetime(2026, 8, 30, tzinfo=ZONE)
 NOW = datetime(2026, 12, 2, 20, 30, tzinfo=ZONE)  # a Wednesday, but already Thursday in UTC
 
 PAGES = ["", "pricing", "blog/launch", "docs", "docs/install", "blog/why-we-count", "about"]
-PAGES += ["docs/api", "changelog", "contact", "(other)"]
+PAGES += ["docs/api", "changelog", "contact", "careers"]
 HOSTS = ["google.com", "news.ycombinator.com", "github.com", "duckduckgo.com", "reddit.com"]
 HOSTS += ["bing.com", "lobste.rs", "t.co", "linkedin.com"]
 BATCH = 250
