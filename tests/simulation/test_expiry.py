@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from counter.cluster import rpc
 from counter.cluster.membership import RESTART_S
 from tests.simulation.network import EPOCH_S
 
@@ -558,3 +559,20 @@ def test_a_node_that_may_not_expire_windows_still_follows_the_others(network, tr
     node = network.start("h7:1", ["h1:1"])
     network.run(2 * 60 + FREED_WITHIN_S)
     assert node.count("visits@1m", EPOCH_S) == 0
+
+
+def test_a_replayed_heartbeat_from_a_fast_clock_expires_no_key(network, trio):
+    network.clock_errors["h1:1"] = 3600
+    old = trio[0].app.gossip._new_heartbeat("h2:1")
+    network.clock_errors.clear()
+    network.run(5)
+    network.partition(["h1:1"])
+    for node in trio[:2]:
+        node.request("POST /increment/a", key="order-1")
+    network.run(3 * TTL_S)
+    for node in trio[1:]:
+        node.handle_peer(rpc.HEARTBEAT, old)
+    network.run(10)
+    network.heal()
+    network.wait_until(network.is_healthy)
+    assert [node.count() for node in trio] == [1, 1, 1]
