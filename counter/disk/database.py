@@ -159,7 +159,8 @@ def save(db: sqlite3.Connection, meta: Meta, rows: list[Row], dropped: list[Slot
             db.execute("DELETE FROM rows")
         else:
             _execute_for_all(db, DELETE_ROWS, map(_to_json, dropped))
-        _execute_for_all(db, SAVE_ROWS, map(_row_to_columns, rows))
+        pairs = ((_to_json(r.slot), [r.version, r.seq, r.replica, r.value]) for r in rows)
+        _execute_for_all(db, SAVE_ROWS, (_to_columns(key, value) for key, value in pairs))
         db.execute(SAVE_META, _to_columns("meta", meta))
 
 
@@ -187,10 +188,6 @@ def back_up(path: str, destination: str) -> None:
 def _execute_for_all(db: sqlite3.Connection, statement: str, items: Iterator[object]) -> None:
     while chunk := list(islice(items, ROWS_PER_STATEMENT)):
         db.execute(statement, [_to_json(chunk)])
-
-
-def _row_to_columns(row: Row) -> tuple[str, str, int]:
-    return _to_columns(_to_json(row.slot), [row.version, row.seq, row.replica, row.value])
 
 
 def _to_columns(key: str, value: object) -> tuple[str, str, int]:
