@@ -94,10 +94,6 @@ CAUGHT_BY_SCHEDULES = {
         (State._on_change, "self.uniques.sketches.pop(affected[0].counter, None)", "pass"),
         (0, "a wrong count"),
     ),
-    "a reset erases the last members of a shard": (
-        (Corrections.remainder, "[-remainder.values[-1] :]", "[: remainder.values[-1]]"),
-        (0, "a wrong count"),
-    ),
     "a data file is never vacuumed": (
         (DataFile._try_to_save, "self._vacuum(self._db)", "pass"),
         (0, "a deleted name"),
@@ -117,6 +113,10 @@ CAUGHT_BY_SCENARIOS = {
     "table 4: resets share a slot": (
         (Corrections.set_value, "replica, seq=self._table.next_seq", "'', seq=0"),
         resets.test_a_deletion_leaves_the_value_of_a_concurrent_reset,
+    ),
+    "a reset erases the last members of a shard": (
+        (Corrections.remainder, "[-remainder.values[-1] :]", "[: remainder.values[-1]]"),
+        resets.test_a_reset_leaves_the_members_that_it_has_not_seen,
     ),
     "a node adds to a closed shard": (
         (Corrections.is_open, "shard not in self._baselines", "True"),
@@ -138,7 +138,7 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_key_outlasts_the_skew_of_a_new_node,
     ),
     "a full node waits for the slowest clock": (
-        (Upkeep.expire, "statistics.median_low(clocks)", "min(clocks)"),
+        (Upkeep.expire, "keys(statistics.median_low(clocks))", "keys(min(clocks))"),
         expiry.test_keys_stay_within_the_limit_although_one_clock_is_a_day_behind,
     ),
     # Windows
@@ -151,7 +151,7 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_window_outlasts_the_skew_of_a_new_node,
     ),
     "the policy of a restarting member is ignored": (
-        (Upkeep.expire, "members + restarting", "members"),
+        (Upkeep.expire, "in members + restarting", "in members"),
         expiry.test_a_short_keep_deletes_nothing_while_the_other_node_restarts,
     ),
     "the clock of a restarting member is ignored": (

@@ -25,9 +25,9 @@ def both_ways(one, other):
     return {(one, other), (other, one)}
 
 
-def count_when_healthy(network):
+def count_when_healthy(network, name="a"):
     network.wait_until(network.is_healthy, timeout_s=30)
-    return {node.count() for node in network.alive()}
+    return {node.count(name) for node in network.alive()}
 
 
 def wait_until_all_rows_are_gone(network):
@@ -43,6 +43,19 @@ def test_a_deletion_leaves_the_value_of_a_concurrent_reset(network, trio):
         trio[1].request(request)
     network.heal()
     assert count_when_healthy(network) == {100}
+
+
+def test_a_reset_leaves_the_members_that_it_has_not_seen(network, trio):
+    name = "users@1d:unique"
+    network.encoded_fraction = 0
+    trio[0].request(f"POST /increment/{name}?member=alice")
+    assert count_when_healthy(network, name) == {1}
+    network.partition(["h1:1"])
+    trio[0].request(f"POST /increment/{name}?member=bob")
+    trio[1].request(f"POST /reset/{name}")
+    trio[1].request(f"POST /increment/{name}?member=alice")
+    network.heal()
+    assert count_when_healthy(network, name) == {2}
 
 
 def test_a_delayed_message_does_not_bring_back_a_deleted_counter(network, trio):
