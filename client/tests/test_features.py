@@ -62,7 +62,7 @@ def test_an_export_says_that_it_lacks_the_members(run, tmp_path):
     run("batch", '{"lacks/a": 5, "lacks/b@12mo:unique": "alice"}')
     export = run("export", "lacks/")
     assert "a backup has those" in export.stderr
-    (file := tmp_path / "export.csv").write_text(export.stdout.replace("lacks/", "copy/"))
+    (file := tmp_path / "export.csv").write_text(export.stdout.replace("lacks/", "rest/"))
     assert "a unique counter takes a member" in run("import", file).stderr
     assert run("import", file, "--skip-rejected").status == 0
-    assert run("ls", "copy/").stdout == "copy/a\t5\n"
+    assert run("ls", "rest/").stdout == "rest/a\t5\n"
