@@ -11,4 +11,9 @@ def check() -> None:
     if sys.version_info < (3, 10):  # noqa: UP036 (macOS ships with 3.9)
         sys.exit(f"Python 3.10 or later is required, but {sys.executable} is older")
     if importlib.util.find_spec("requests") is None:
-        sys.exit("requests is not installed; run: pip install requests, in a virtual environment")
+        command = f"{sys.executable} -m pip install requests"
+        if sys.prefix == sys.base_prefix and sys.platform != "win32":  # pip may not install there
+            command = "python3 -m venv .venv && . .venv/bin/activate && pip install requests"
+        elif importlib.util.find_spec("pip") is None:  # an environment that uv has made
+            command = "uv pip install requests"
+        sys.exit(f"requests is not installed; run: {command}")
