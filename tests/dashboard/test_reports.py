@@ -1,7 +1,6 @@
 """The page of one group or counter: its list, its CSV and its buttons."""
 
 import pytest
-from selenium.webdriver import Keys
 
 from tests.helpers import wait_until
 
@@ -57,6 +56,8 @@ def test_previous_view_is_dimmed_and_cannot_be_downloaded(page, site):
 
 
 def test_chart_is_read_with_the_keyboard(page, site):
+    from selenium.webdriver import Keys  # here, since only the heavy tests have Selenium
+
     page.open(site, "match=views/*@1d&period=last-week")
     page.find(".bars li:last-child").send_keys(Keys.LEFT * 4)
     assert page.browser.switch_to.active_element.get_property("textContent") == "9 Dec 2026: 30"
