@@ -8,7 +8,9 @@ one is too old, and fails the request. With `Prefer: handling=lenient` (RFC 7240
     {"id": "...", "counts": {...}, "rejected": [{"entry": 2, "type": "/problems/window-expired"}]}
 
 In place of an amount, a unique counter has a member or a list of them, and any other may have an
-object with bounds; see store/bounds.py.
+object with bounds. If one count would leave its bounds at this node, then no entry counts:
+
+    {"team/7@1h": {"max": 1000}, "user/42@1m": {"max": 10}, "credit/7": {"amount": -30, "min": 0}}
 
 `mode=set` replaces counts instead of adding to them, and `dry_run=true` changes nothing.
 """
