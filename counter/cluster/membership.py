@@ -39,7 +39,7 @@ class Peer:
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
         clock_origin: Its Unix time when our monotonic clock was 0; None until it has told us.
-        synced_until: We have everything that it had at this Unix time; None if never.
+        has_synced: Whether we have ever had everything that it had.
         pulled_at: When our last successful sync with it began, on our monotonic clock.
     """
 
@@ -51,7 +51,7 @@ class Peer:
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
     clock_origin: float | None = None
-    synced_until: float | None = None
+    has_synced: bool = False
     pulled_at: float = -math.inf
 
     @property
@@ -73,11 +73,6 @@ class Peer:
     def is_reachable(self) -> bool:
         """Whether it is active, and this node can connect to it."""
         return self.is_active and self.has_responded is True
-
-    @property
-    def has_synced(self) -> bool:
-        """Whether we have ever had everything that it had."""
-        return self.synced_until is not None
 
     def was_alive_since(self, moment: float) -> bool:
         """Return whether it has run since a monotonic time. If not, it may have crashed."""

@@ -74,7 +74,7 @@ class Message(NamedTuple):
     Attributes:
         sender: Its own entry.
         receiver: The id of the node that `rows` are meant for. No other may merge them.
-        time: The sender's Unix time, read before `vector`.
+        time: The sender's Unix time.
         has_joined: Whether the sender has caught up since it started.
         vector: What the sender has.
         members: In a heartbeat, the sender's peers.

@@ -23,7 +23,8 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
     """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
     for row in sync.rows or ():
         if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
-            others = [p for p in peers.known() + peers.restarting() if p.id != sync.sender.id]
+            members = peers.known() + peers.restarting()
+            others = [peer for peer in members if peer.address != sync.sender.address]
             having = 1 + sum(peer.is_reachable and row.is_in(peer.vector) for peer in others)
             nodes = 1 + bool(own) + sum(bool(p.vector) or not p.is_reachable for p in others)
             is_minority = having <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2

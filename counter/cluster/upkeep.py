@@ -12,14 +12,13 @@ expired records at once, and so a retry that an absent member has also counted m
 """
 
 import logging
-import math
 import statistics
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
-from counter.crdt.table import covers
+from counter.crdt.table import Vector, covers
 from counter.model.names import parse_name
 from counter.model.windows import Policy
 from counter.process.system import Clock
@@ -31,17 +30,6 @@ UPKEEP_INTERVAL_S = 5.0
 EXPIRY_GRACE_S = 60.0  # covers the skew, and requests that are under way
 JUMP_GUARD_S = 3600.0
 PULL_TIMEOUT_S = 5.0
-
-
-def key_expiry_time(clocks: list[float], members: list[Peer], default_ttl_s: float) -> float:
-    """Return the time before which expired records can go, given the members' clocks.
-
-    A peer's time stops where we last had all of its rows. If it is 12:00 here, B's clock says
-    11:58, and C has been dead since we synced with it at 11:30, then the result is 11:29. So two
-    nodes that have counted the same request keep their records until they have met.
-    """
-    synced_until = [peer.synced_until or -math.inf for peer in members]
-    return min(clocks + synced_until) - min(EXPIRY_GRACE_S, default_ttl_s)
 
 
 class GuardedClock:
@@ -99,36 +87,49 @@ class Upkeep:
             parse_name.cache_clear()  # it may be the last place where a deleted name is
 
     def expire(self) -> None:
-        """Free the windows and the idempotency records that have expired for every member."""
+        """Free the windows that have expired for every member. If full, free expired keys too."""
         members, restarting = self.peers.known(), self.peers.restarting()
-        peer_clocks = self.peers.read_clocks(members)
-        clocks = [self.clock.read(peer_clocks), *peer_clocks]
+        clocks, clocks_of_restarting = self._read_clocks(), self.peers.read_clocks(restarting)
+        now = statistics.median_low(clocks)
 
-        ttl_s = self.config.idempotency_window
+        self.store.collector.distrust_times_after(now + MAX_SKEW_S)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
-            self.store.collector.expire_keys(statistics.median_low(clocks))  # despite a slow clock
-        elif not self.peers.own.silent_seeds:
-            self.store.collector.expire_keys(key_expiry_time(clocks, members, ttl_s))
+            self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        clocks += self.peers.read_clocks(restarting)
-        knows_most_clocks = len(clocks) > (1 + len(members + restarting)) / 2  # so one is right
-        may_decide = knows_most_clocks and not self.peers.own.silent_seeds
-        earliest = min(clocks) - EXPIRY_GRACE_S if may_decide else 0  # 0 only follows the cutoffs
+        # Most clocks are right. Those that have left may object, but one node can leave often.
+        unknown_clocks = 1 + len(members + restarting) - len(clocks + clocks_of_restarting)
+        may_decide = len(clocks) > unknown_clocks and not self.peers.own.silent_seeds
+        # Without a decision of its own, a node only follows the cutoffs of others.
+        earliest = min(clocks + clocks_of_restarting) - EXPIRY_GRACE_S if may_decide else 0
         rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
-        policies, now = frozenset(map(Policy.parse, rules)), statistics.median_low(clocks)
+        policies = frozenset(map(Policy.parse, rules))
         self.store.collector.expire_windows(policies, earliest, now, is_solo=len(rules) == 1)
 
     def collect_garbage(self) -> None:
-        """Free deleted counters. One call leaves tombstones, and the next one purges those."""
-        vector, members = self.store.vector(), self.peers.known()
+        """Free expired idempotency records and deleted counters.
+
+        The sync comes first, so that two nodes which have counted the same request find out, and
+        so that we have all that the members counted before they heard of a deletion.
+        """
+        usage, vector, clocks = self.store.usage(), self.store.vector(), self._read_clocks()
+        if (usage.idempotency_keys or usage.garbage_rows) and self._sync_with_all(vector):
+            grace_s = min(EXPIRY_GRACE_S, self.config.idempotency_window)
+            self.store.collector.expire_keys(min(clocks) - grace_s)
+            self.store.collector.collect(stable=vector)
+
+    def _sync_with_all(self, vector: Vector) -> bool:
+        """Return whether every member has a vector, and we have all that each has had until now."""
+        members = self.peers.known()
         # A peer that is still joining is sent no rows.
         are_all_present = all(peer.is_reachable and peer.has_joined for peer in members)
-        has_garbage = self.store.usage().garbage_rows > 0
-        if not has_garbage or not are_all_present or self.peers.own.silent_seeds:
-            return
-        # After this, they have our resets, and we have all that they counted before those.
+        if not are_all_present or self.peers.own.silent_seeds:
+            return False
         late = self.pull_from(members, PULL_TIMEOUT_S)
         after = self.peers.known()  # if one came or went, rows may have moved without our seeing
         is_same_membership = {peer.id for peer in after} == {peer.id for peer in members}
-        if not late and is_same_membership and all(covers(peer.vector, vector) for peer in after):
-            self.store.collector.collect(stable=vector)
+        return not late and is_same_membership and all(covers(p.vector, vector) for p in after)
+
+    def _read_clocks(self) -> list[float]:
+        """Return our guarded time, and the times of those members that have told us."""
+        peer_clocks = self.peers.read_clocks(self.peers.known())
+        return [self.clock.read(peer_clocks), *peer_clocks]

@@ -29,13 +29,13 @@ class Scene:
         self.clock = clock
         self.upkeep = Upkeep(config, self.store, self.peers, self.pull_from, GuardedClock(clock))
 
-    def add_peer(self, *, is_reachable=True, has_joined=True, synced_at=NOW, keep=()):
+    def add_peer(self, *, is_reachable=True, has_joined=True, clock_at=NOW, keep=()):
         member = new_member(f"{new_id()}:1", keep=keep)
         self.peers.merge([member])
         if is_reachable:
             self.peers.record_response(member.address, new_message(member), 0)
-        if synced_at:
-            self.peers.record_status(new_message(member, time=synced_at, has_joined=has_joined), {})
+        if clock_at:
+            self.peers.record_status(new_message(member, time=clock_at, has_joined=has_joined), {})
         return member
 
     def pull_from(self, peers, _timeout_s):
@@ -146,7 +146,7 @@ def test_an_old_window_is_freed_once_it_is_old_for_every_member():
 
 
 @pytest.mark.parametrize("has_left", [False, True])
-@pytest.mark.parametrize("peer", [{"synced_at": NOW - 90}, {"keep": ["@1s=500"]}], ids=str)
+@pytest.mark.parametrize("peer", [{"clock_at": NOW - 90}, {"keep": ["@1s=500"]}], ids=str)
 def test_expiry_waits_for_the_slowest_clock_and_the_longest_policy(peer, has_left):
     scene = Scene(max_windows=1)
     scene.add_peer()
@@ -172,7 +172,7 @@ def test_the_policy_of_a_member_that_has_left_lapses_when_another_has_its_addres
 
 def test_the_clock_of_a_dead_member_is_taken_to_run_on():
     scene = Scene()
-    scene.add_peer(is_reachable=False, synced_at=NOW - 90)
+    scene.add_peer(is_reachable=False, clock_at=NOW - 90)
     scene.clock.now += 90
     assert scene.is_old_window_freed()
 
@@ -180,7 +180,7 @@ def test_the_clock_of_a_dead_member_is_taken_to_run_on():
 @pytest.mark.parametrize("heard, is_freed", [(0, False), (1, True)])
 def test_expiry_needs_the_clocks_of_a_majority(heard, is_freed):
     scene = Scene()
-    scene.add_peer(is_reachable=False, synced_at=None)
+    scene.add_peer(is_reachable=False, clock_at=None)
     for _ in range(heard):
         scene.add_peer()
     assert scene.is_old_window_freed() == is_freed

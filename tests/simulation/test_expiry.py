@@ -1,12 +1,15 @@
 """A node frees keys, windows and deleted counters only when no other member can need them."""
 
+import contextlib
 from dataclasses import replace
 
 import pytest
 
 from counter.cluster import rpc
 from counter.cluster.membership import RESTART_S
+from counter.errors import Rejected
 from tests.simulation.network import EPOCH_S
+from tests.simulation.test_resets import both_ways, intercept_syncs
 
 TTL_S = 60  # as in short_lifetimes
 FREED_WITHIN_S = 90  # after something has expired, on a healthy cluster
@@ -44,6 +47,35 @@ def test_a_node_that_has_yet_to_reach_its_seeds_keeps_its_records(network, trio)
     network.heal()
     network.wait_until(network.is_healthy, timeout_s=60)
     assert [node.count() for node in network.alive()] == [1, 1, 1]
+
+
+def test_records_wait_for_the_rows_that_a_member_has_left_with_another(network):
+    node, leaver = network.start("h1:1"), network.start("h2:1", ["h1:1"])
+    network.run(3)
+    network.partition(["h1:1"])
+    for each in node, leaver:
+        each.request("POST /increment/a", key="order-1")
+    network.run(3 * TTL_S)
+    heir = network.start("h3:1", ["h1:1", "h2:1"])
+    failing = intercept_syncs([node, leaver, heir])
+    failing |= both_ways(node, heir)
+    network.run(5)
+    network.shut_down(leaver.address)
+    network.run(8)
+    failing.clear()
+    network.wait_until(network.is_healthy, timeout_s=60)
+    assert [node.count(), heir.count()] == [1, 1]
+
+
+def test_a_full_node_whose_clock_jumps_ahead_keeps_the_records_that_have_not_expired(network):
+    network.config = replace(network.config, max_idempotency_keys=1)
+    node = network.start("h1:1")
+    network.wait_until(node.has_joined)
+    node.request("POST /increment/a", key="order-1")
+    network.clock_errors["h1:1"] = 86_400
+    node.request("POST /increment/b", key="order-2")
+    network.clock_errors.clear()
+    assert node.request("POST /increment/a", key="order-1").body["count"] == 1
 
 
 def test_records_expire_although_the_peers_are_always_a_little_ahead(network, trio):
@@ -576,3 +608,56 @@ def test_a_replayed_heartbeat_from_a_fast_clock_expires_no_key(network, trio):
     network.heal()
     network.wait_until(network.is_healthy)
     assert [node.count() for node in trio] == [1, 1, 1]
+
+
+def test_a_stray_that_crashes_and_restarts_has_only_one_vote(network, disks):
+    node, stray = network.start("h1:1", keep=LONG_KEEP), network.start("h9:1")
+    for each in node, stray:
+        each.increment("visits@1m", 7)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    stray = restart(network, stray, ["h1:1"])
+    network.run(3)
+    network.kill(stray.address)
+    network.cut_links = {("h1:1", "h9:1"), ("h9:1", "h9:1")}  # so nobody sees who has the address
+    network.start(stray.address, ["h1:1"], file=stray.release_file())
+    network.run(20)
+    assert read_first_minute(node) == 7
+
+
+@pytest.mark.parametrize("addresses", [["h2:1", "h2:1"], ["h6:1", "h7:1"]], ids=str)
+def test_a_fast_clock_does_not_become_a_majority_by_restarting(network, disks, addresses):
+    seeds = [f"h{number}:1" for number in range(1, 6)]
+    first, second, *others = [network.start(each, seeds, keep=LONG_KEEP) for each in seeds]
+    first.increment("visits@1m", 7)
+    network.run(5)
+    minority = ["h1:1", "h2:1", *addresses]
+    network.partition(minority)
+    network.clock_errors = dict.fromkeys(minority, 86_400)
+    network.kill(first.address)
+    restart(network, first, seeds, keep=LONG_KEEP)
+    for address in addresses:
+        network.run(30)
+        network.shut_down(second.address)
+        second = network.start(address, seeds, file=second.release_file(), keep=LONG_KEEP)
+    network.run(30)
+    network.shut_down(second.address)
+    network.run(10)
+    network.clock_errors.clear()
+    network.heal()
+    network.run(30)
+    assert [read_first_minute(node) for node in others] == [7, 7, 7]
+
+
+def test_a_late_sync_from_a_replaced_node_does_not_bring_back_a_deleted_counter(network, trio):
+    crashed, node, _ = trio
+    crashed.increment(amount=1000)
+    network.run(3)
+    crashed.increment()
+    late = crashed.app.replicator.new_message(receiver=node.id, since=node.store.vector())
+    network.kill(crashed.address)
+    node.request("DELETE /count/a")
+    network.start(crashed.address, ["h2:1"])
+    network.run(20)
+    with contextlib.suppress(Rejected):
+        node.handle_peer(rpc.SYNC, late)
+    assert node.count() == 0

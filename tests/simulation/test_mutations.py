@@ -11,7 +11,7 @@ import pytest
 
 from counter.cluster import strays
 from counter.cluster.lifecycle import Lifecycle
-from counter.cluster.upkeep import GuardedClock, Upkeep, key_expiry_time
+from counter.cluster.upkeep import GuardedClock, Upkeep
 from counter.crdt.idempotency import IdempotencyRecords
 from counter.crdt.resets import Corrections
 from counter.crdt.table import Table
@@ -130,15 +130,15 @@ CAUGHT_BY_SCENARIOS = {
     ),
     # Idempotency records
     "records expire before the members have synced": (
-        (key_expiry_time, "clocks + synced_until", "clocks"),
+        (Upkeep.collect_garbage, "self._sync_with_all(vector)", "True"),
         expiry.test_a_retry_across_a_partition_counts_once_although_its_key_has_expired,
     ),
     "records expire without a grace period": (
-        (key_expiry_time, "min(EXPIRY_GRACE_S, default_ttl_s)", "0"),
+        (Upkeep.collect_garbage, "- grace_s", ""),
         expiry.test_a_key_outlasts_the_skew_of_a_new_node,
     ),
     "a full node waits for the slowest clock": (
-        (Upkeep.expire, "keys(statistics.median_low(clocks))", "keys(min(clocks))"),
+        (Upkeep.expire, "expire_keys(now)", "expire_keys(min(clocks))"),
         expiry.test_keys_stay_within_the_limit_although_one_clock_is_a_day_behind,
     ),
     # Windows
@@ -155,15 +155,22 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_short_keep_deletes_nothing_while_the_other_node_restarts,
     ),
     "the clock of a restarting member is ignored": (
-        (Upkeep.expire, "self.peers.read_clocks(restarting)", "clocks"),
+        (Upkeep.expire, "min(clocks + clocks_of_restarting)", "min(clocks)"),
         clocks.test_a_fast_clock_expires_nothing_while_the_other_node_restarts,
     ),
+    "each restart gives a clock another vote": (
+        (Upkeep.expire, "len(clocks) >", "len(clocks + clocks_of_restarting) >"),
+        partial(
+            expiry.test_a_fast_clock_does_not_become_a_majority_by_restarting,
+            addresses=["h6:1", "h7:1"],
+        ),
+    ),
     "the fastest clock decides": (
-        (Upkeep.expire, "= min(clocks) -", "= max(clocks) -"),
+        (Upkeep.expire, "earliest = min(", "earliest = max("),
         partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
     ),
     "a minority of the clocks is enough": (
-        (Upkeep.expire, "len(clocks) > (1 + len(members + restarting)) / 2", "True"),
+        (Upkeep.expire, "len(clocks) > unknown_clocks", "True"),
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a jump of the clock is believed at once": (
@@ -180,15 +187,15 @@ CAUGHT_BY_SCENARIOS = {
     ),
     # Deleted counters
     "garbage is collected while a member is missing": (
-        (Upkeep.collect_garbage, "return\n", "return self.store.collector.collect(vector)\n"),
+        (Upkeep._sync_with_all, "return False", "return True"),
         expiry.test_a_deletion_during_a_partition_erases_only_what_its_node_had_seen,
     ),
     "garbage is collected although a pull was late": (
-        (Upkeep.collect_garbage, "not late and", ""),
+        (Upkeep._sync_with_all, "not late and", ""),
         resets.test_garbage_waits_for_what_a_peer_counted_before_it_had_the_deletion,
     ),
     "garbage is collected although a member has just left": (
-        (Upkeep.collect_garbage, "and is_same_membership", ""),
+        (Upkeep._sync_with_all, "and is_same_membership", ""),
         resets.test_garbage_waits_for_the_rows_of_a_peer_that_leaves_meanwhile,
     ),
 }

@@ -113,6 +113,17 @@ def test_a_slow_clock_does_not_take_back_a_cutoff():
     assert slow.snapshots.cutoffs().under("") == {parse_width("1s"): NOW + 51}
 
 
+def test_a_cutoff_that_seemed_to_be_in_the_future_is_followed_once_the_clock_is_right():
+    peer, store = new_store(), new_store()
+    add(peer, "customer@1s")
+    sync(peer, store)
+    expire(peer, NOW + 100)
+    sync(peer, store)
+    for now in NOW - 100, NOW + 100:
+        store.collector.expire_windows(frozenset([Policy.parse([])]), earliest=0, now=now)
+    assert "customer" not in find_text(store)
+
+
 def test_a_key_that_was_used_again_outlives_its_first_record():
     store, key = new_store(), Key("key", "request", ttl_s=60)
     add(store, "a", key=key)
