@@ -1,6 +1,7 @@
 """The format of a data file, which is an SQLite database, and the ways to read and write one.
 
-Every row has a checksum, so a damaged file is refused rather than loaded with wrong counts.
+Every row has a checksum, so a damaged file is refused rather than loaded with wrong counts. The sum
+of those catches pages from different times, as when SQLite replays a log over a restored backup.
 """
 
 import json
@@ -31,6 +32,7 @@ SETTINGS = """
     PRAGMA synchronous = FULL;
     PRAGMA fullfsync = ON;  -- fsync() is not enough on macOS
     PRAGMA secure_delete = ON;
+    PRAGMA recursive_triggers = ON;  -- so that REPLACE counts as a DELETE too
     PRAGMA temp_store = MEMORY;  -- a container may have no other place to write
 """
 CREATE = f"""
@@ -38,9 +40,12 @@ CREATE = f"""
     PRAGMA application_id = {APPLICATION_ID};
     PRAGMA user_version = {FORMAT};
     CREATE TABLE rows (slot TEXT PRIMARY KEY, json TEXT, crc INTEGER) WITHOUT ROWID;
-    CREATE TABLE meta (name TEXT PRIMARY KEY, json TEXT, crc INTEGER) WITHOUT ROWID;
+    CREATE TABLE meta (name TEXT PRIMARY KEY, json TEXT, crc INTEGER, total INTEGER) WITHOUT ROWID;
+    CREATE TRIGGER added AFTER INSERT ON rows BEGIN UPDATE meta SET total = total + new.crc; END;
+    CREATE TRIGGER removed AFTER DELETE ON rows BEGIN UPDATE meta SET total = total - old.crc; END;
 """
-SAVE_META = "REPLACE INTO meta VALUES (?, ?, ?)"
+SAVE_META = "REPLACE INTO meta VALUES (?, ?, ?, coalesce((SELECT total FROM meta), 0))"
+LOAD_META = "SELECT name, json, crc FROM meta WHERE total = (SELECT ifnull(sum(crc), 0) FROM rows)"
 # These take a JSON array, because executemany() waits for the GIL after every row.
 SAVE_ROWS = """
     REPLACE INTO rows
@@ -130,7 +135,7 @@ def read_meta(db: sqlite3.Connection) -> Meta | None:
         return None
     if db.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
         raise ValueError("malformed database")
-    [columns] = db.execute("SELECT * FROM meta")
+    [columns] = db.execute(LOAD_META)
     return cast(Meta, parse(Meta, _from_columns(*columns)))
 
 

@@ -121,6 +121,22 @@ def test_an_unusable_database_is_refused_with_the_reason(path, statement, messag
     assert read_folder(path.parent) == before
 
 
+def test_an_old_copy_beside_the_log_of_a_crash_is_refused(path, tmp_path):
+    """SQLite would replay the log over the copy, whose other pages are from an earlier time."""
+    store = new_store()
+    fill(store, "c%03d", 200)
+    save(path, store)
+    shutil.copy(path, tmp_path / "restored")
+    add(store, "c050")
+    save(path, store)
+    store, file = open_file(path)
+    assert is_durable(file, add(store, "c199"))
+    shutil.copy(tmp_path / "data-wal", tmp_path / "restored-wal")
+    file.close()
+    with pytest.raises(DataFileError, match="damaged"):
+        load(tmp_path / "restored")
+
+
 @pytest.mark.parametrize("trials", [50, pytest.param(2000, marks=pytest.mark.heavy)])
 def test_file_with_a_flipped_bit_is_refused_or_loaded_correctly(path, trials):
     store = make_store()
