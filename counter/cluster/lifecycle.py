@@ -11,7 +11,7 @@ from typing import Protocol
 from counter.cluster.membership import Peer, PeerView, Seeds
 from counter.cluster.upkeep import Upkeep
 from counter.config import Config
-from counter.crdt.table import WriteId, covers, estimate_lag
+from counter.crdt.table import Vector, WriteId, covers, estimate_lag
 from counter.errors import PeerRefused, Reason, Rejected
 from counter.process.system import Clock
 from counter.process.threads import Progress
@@ -210,11 +210,17 @@ class Lifecycle:
         self.is_stopping = True
         successors = (peer.id for peer in self.peers.reachable() if peer.has_joined)
         self.store.ownership.close(next(successors, None))
-        self._wait_for_peers_to_catch_up()
-        self.gossip.leave(LEAVE_TIMEOUT_S)
+        vector = self.store.vector()
+        is_confirmed = not vector or self._wait_for_peers_to_have(vector)
+        vectors = [peer.vector for peer in self.peers.known()] or [{}]
+        lag = min(estimate_lag(each, behind=vector) for each in vectors)
+        if not is_confirmed and not self.config.data:
+            log.warning("stopping before the peers have confirmed all counts: increments=%d", lag)
+        if lag == 0 or not self.config.data:  # or else they should expect our file back
+            self.gossip.leave(LEAVE_TIMEOUT_S)
 
-    def _wait_for_peers_to_catch_up(self) -> None:
-        vector, started_at = self.store.vector(), self.clock.monotonic()
+    def _wait_for_peers_to_have(self, vector: Vector) -> bool:
+        started_at = self.clock.monotonic()
 
         def is_done() -> bool:
             """Return whether our counts are with every reachable peer, and with at least one."""
@@ -227,8 +233,4 @@ class Lifecycle:
 
         self.gossip.contact_seeds()
         self.replicator.sync_with(self.peers.reachable())
-        is_safe = not vector or self.progress.wait_until(is_done, self.config.drain_timeout)
-        if not is_safe and not self.config.data:
-            vectors = [peer.vector for peer in self.peers.known()] or [{}]
-            lost = min(estimate_lag(each, behind=vector) for each in vectors)
-            log.warning("stopping before the peers have confirmed all counts: increments=%d", lost)
+        return self.progress.wait_until(is_done, self.config.drain_timeout)
