@@ -211,13 +211,13 @@ class Lifecycle:
         successors = (peer.id for peer in self.peers.reachable() if peer.has_joined)
         self.store.ownership.close(next(successors, None))
         vector = self.store.vector()
-        is_confirmed = not vector or self._wait_for_peers_to_have(vector)
-        vectors = [peer.vector for peer in self.peers.known()] or [{}]
-        lag = min(estimate_lag(each, behind=vector) for each in vectors)
-        if not is_confirmed and not self.config.data:
-            log.warning("stopping before the peers have confirmed all counts: increments=%d", lag)
-        if lag == 0 or not self.config.data:  # or else they should expect our file back
-            self.gossip.leave(LEAVE_TIMEOUT_S)
+        if vector and not self._wait_for_peers_to_have(vector):
+            if self.config.data:
+                return  # without leaving, so that the peers wait for our file to come back
+            vectors = [peer.vector for peer in self.peers.known()] or [{}]
+            lost = min(estimate_lag(each, behind=vector) for each in vectors)
+            log.warning("stopping before the peers have confirmed all counts: increments=%d", lost)
+        self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_have(self, vector: Vector) -> bool:
         started_at = self.clock.monotonic()
