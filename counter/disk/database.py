@@ -1,7 +1,7 @@
 """The format of a data file, which is an SQLite database, and the ways to read and write one.
 
-Every row has a checksum, so a damaged file is refused rather than loaded with wrong counts. The sum
-of those catches pages from different times, as when SQLite replays a log over a restored backup.
+Every row has a checksum, so a damaged file is refused rather than loaded with wrong counts. Their
+sum detects a mix of old and new pages, as when SQLite replays a log over a restored backup.
 """
 
 import json
@@ -23,7 +23,7 @@ from counter.crdt.table import Row, Vector
 from counter.errors import ConfigError, DataFileError
 
 APPLICATION_ID = 0x436E7472  # "Cntr"
-FORMAT = 6  # 3.x wrote 5
+FORMAT = 7  # 3.x wrote 5
 HEADER = struct.Struct(">16s44xI4xI")  # SQLite's magic string, user_version and application_id
 PRIVATE = 0o600
 ROWS_PER_STATEMENT = 2000  # the json module holds the GIL while it works
@@ -95,7 +95,7 @@ def _check_header(path: str) -> None:
     is_ours = magic == b"SQLite format 3\0" and application_id == APPLICATION_ID
     if (is_ours and version < FORMAT) or header.startswith(b'{"format"'):
         advice = "export its counts with that version, as docs/guides/migrating.md explains"
-        raise ConfigError(f"{path} is from version 3 or earlier; {advice}")
+        raise ConfigError(f"{path} is from a version before 4.0; {advice}")
     if not is_ours:
         raise DataFileError(f"{path} is damaged or is not a data file; give --data another file")
     if version > FORMAT:
@@ -135,7 +135,7 @@ def read_meta(db: sqlite3.Connection) -> Meta | None:
         return None
     if db.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
         raise ValueError("malformed database")
-    [columns] = db.execute(LOAD_META)
+    [columns] = db.execute(LOAD_META)  # which finds no row if the sum is wrong
     return cast(Meta, parse(Meta, _from_columns(*columns)))
 
 
