@@ -42,7 +42,7 @@ class GuardedClock:
         system clock    12:00   12:01   next year   next year   12:04
         guarded time    12:00   12:01   12:02       12:03       12:04
 
-    Reads and writes use the system clock. The only cost is that memory may be freed an hour late.
+    Reads and writes use the system clock. The cost is that room may be freed up to an hour late.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -96,10 +96,10 @@ class Upkeep:
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        # Most clocks are right. Those that have left may object, but one node can leave often.
+        # Any majority has a right clock. A node may have left many times, so that adds no vote.
         unknown_clocks = 1 + len(members + restarting) - len(clocks + clocks_of_restarting)
         may_decide = len(clocks) > unknown_clocks and not self.peers.own.silent_seeds
-        # Without a decision of its own, a node only follows the cutoffs of others.
+        # With 0, we free only what the cutoffs of other nodes allow.
         earliest = min(clocks + clocks_of_restarting) - EXPIRY_GRACE_S if may_decide else 0
         rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
         policies = frozenset(map(Policy.parse, rules))
@@ -108,8 +108,8 @@ class Upkeep:
     def collect_garbage(self) -> None:
         """Free expired idempotency records and deleted counters.
 
-        The sync comes first, so that two nodes which have counted the same request find out, and
-        so that we have all that the members counted before they heard of a deletion.
+        A sync with every member comes first. It reveals any request that two nodes have counted,
+        and any increment that has raced a deletion.
         """
         usage, vector, clocks = self.store.usage(), self.store.vector(), self._read_clocks()
         if (usage.idempotency_keys or usage.garbage_rows) and self._sync_with_all(vector):
@@ -118,7 +118,7 @@ class Upkeep:
             self.store.collector.collect(stable=vector)
 
     def _sync_with_all(self, vector: Vector) -> bool:
-        """Return whether every member has a vector, and we have all that each has had until now."""
+        """Sync, and return whether all members now cover `vector` and we have all their rows."""
         members = self.peers.known()
         # A peer that is still joining is sent no rows.
         are_all_present = all(peer.is_reachable and peer.has_joined for peer in members)
