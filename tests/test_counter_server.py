@@ -86,7 +86,7 @@ def test_json_log_goes_from_the_start_to_the_stop(start_process):
     process.send_signal(signal.SIGTERM)
     assert process.wait() == 0
     lines = [json.loads(line) for line in process.log.splitlines()]
-    assert lines[0]["addr"] == process.client.address
+    assert f"addr={process.client.address}" in lines[0]["message"]
     assert "stopping" in [line["message"] for line in lines]
 
 

@@ -10,7 +10,6 @@ from counter.process.system import Clock
 
 REPEAT_AFTER_S = 600.0
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
-PLACEHOLDER = re.compile(r"(?:(\w+)=)?%[-.0-9]*[a-z]")  # such as addr=%s
 
 
 class TextFormatter(logging.Formatter):
@@ -22,16 +21,14 @@ class TextFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """Writes one object per message, in which each key of the message is also a field."""
+    """Writes one object per message."""
 
     def format(self, record: logging.LogRecord) -> str:
-        pairs = zip(PLACEHOLDER.findall(str(record.msg)), record.args or (), strict=False)
-        fields = {key: value for key, value in pairs if key}
-        fields.update(time=_timestamp(record), level=record.levelname.lower(), logger=record.name)
-        fields["message"] = record.getMessage()
+        fields = {"time": _timestamp(record), "level": record.levelname.lower()}
+        fields.update(logger=record.name, message=record.getMessage())
         if record.exc_info:
             fields["exception"] = self.formatException(record.exc_info)
-        return json.dumps(fields, default=str)
+        return json.dumps(fields)
 
 
 def _timestamp(record: logging.LogRecord) -> str:

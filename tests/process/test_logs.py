@@ -29,15 +29,13 @@ def test_control_characters_are_escaped():
     assert line.endswith(r"path=/\r\n2023\u2028\x1b[1m")
 
 
-def test_json_has_a_field_per_value():
+def test_json_has_one_object_per_message():
     record = make_record("peer lost: addr=%s silent_s=%.1f %s", "h1:1", 2.04, "more")
     assert json.loads(JsonFormatter().format(record)) == {
         "time": "2023-11-14T22:13:20.250Z",
         "level": "info",
         "logger": "counter.peers",
         "message": "peer lost: addr=h1:1 silent_s=2.0 more",
-        "addr": "h1:1",
-        "silent_s": 2.04,
     }
 
 
