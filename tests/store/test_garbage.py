@@ -124,6 +124,23 @@ def test_a_cutoff_that_seemed_to_be_in_the_future_is_followed_once_the_clock_is_
     assert "customer" not in find_text(store)
 
 
+def test_a_deletion_frees_a_late_shard_that_its_own_node_has_already_expired():
+    late, store = new_store(), new_store()
+    add(late, "customer@1d", now=NOW - 500 * DAY_S)
+    add(store, "old@1d", now=NOW - 500 * DAY_S)
+    add(store, "other@1d")
+    for _ in range(2):  # the second run sees the cutoff that the first one has written
+        expire(store, NOW)
+    sync(late, store)
+    expire(late, NOW)
+    delete(late, "customer@1d")
+    late.collector.collect(late.vector())
+    sync(late, store)
+    expire(store, NOW)
+    store.collector.collect(store.vector())
+    assert "customer" not in find_text(store)
+
+
 def test_a_key_that_was_used_again_outlives_its_first_record():
     store, key = new_store(), Key("key", "request", ttl_s=60)
     add(store, "a", key=key)
