@@ -33,6 +33,7 @@ class Peer:
     Attributes:
         member: Its latest entry in the member list.
         heard_at: When it issued that entry, on our monotonic clock.
+        found_at: The same for the first of its entries that we received.
         state: Whether it is alive, as far as any node knows.
         has_responded: Whether it responded to our last heartbeat; None until one has ended.
         has_joined: Whether it has caught up since it started.
@@ -45,6 +46,7 @@ class Peer:
 
     member: Member
     heard_at: float
+    found_at: float
     state: PeerState
     has_responded: bool | None = None
     has_joined: bool = False
@@ -116,6 +118,11 @@ class PeerView:
     def reachable(self) -> list[Peer]:
         """Return the active peers that this node can connect to."""
         return [peer for peer in self._peers.values() if peer.is_reachable]
+
+    def voters(self) -> list[Peer]:
+        """Return the peers seen alive since the newest appeared, so none is another's successor."""
+        newest = max((peer.found_at for peer in self._peers.values()), default=0)
+        return [peer for peer in self.known() if peer.was_alive_since(newest)]
 
     def restarting(self) -> list[Peer]:
         """Return the peers that have left within the hour, and whose address nobody has taken.

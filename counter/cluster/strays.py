@@ -8,8 +8,6 @@ But S may instead have founded the cluster, before the retention was raised. Mos
 its cutoff already, and so the others accept it too. Empty nodes do not count either way.
 """
 
-import statistics
-
 from counter.cluster.membership import PeerView
 from counter.cluster.rpc import Message
 from counter.crdt.slots import Cutoff
@@ -23,9 +21,9 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
     """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
     for row in sync.rows or ():
         if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
-            members = peers.known() + peers.restarting()
-            others = [peer for peer in members if peer.address != sync.sender.address]
-            having = 1 + sum(peer.is_reachable and row.is_in(peer.vector) for peer in others)
+            others = [p for p in peers.known() + peers.restarting() if p.id != sync.sender.id]
+            voters = [peer for peer in peers.voters() if peer in others and peer.is_reachable]
+            having = 1 + sum(row.is_in(peer.vector) for peer in voters)
             nodes = 1 + bool(own) + sum(bool(p.vector) or not p.is_reachable for p in others)
             is_minority = having <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2
             if is_minority and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
@@ -35,10 +33,10 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
-    """Return the oldest window in a scope that any node keeps, by the clocks of most."""
+    """Return the oldest window in a scope that any node keeps, by the slowest clock."""
     members, width = peers.known() + peers.restarting(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
     keeps = longest_keeps(frozenset(map(Policy.parse, rules)), width)
     shared = [each for each in keeps if each.includes(scope.prefix) or scope.includes(each.prefix)]
-    time = statistics.median_low([now, *peers.read_clocks(members)])
+    time = min([now, *peers.read_clocks(members)])
     return calendar.window_at(width, time) - max(keeps[each] for each in shared)

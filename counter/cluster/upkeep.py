@@ -11,7 +11,6 @@ that has reached none of its cluster waits for its seeds. But a node without roo
 expired records at once, and so a retry that an absent member has also counted may count twice.
 """
 
-import logging
 import statistics
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -23,8 +22,6 @@ from counter.model.names import parse_name
 from counter.model.windows import Policy
 from counter.process.system import Clock
 from counter.store.store import Store
-
-log = logging.getLogger("counter.upkeep")
 
 UPKEEP_INTERVAL_S = 5.0
 EXPIRY_GRACE_S = 60.0  # covers the skew, and requests that are under way
@@ -62,7 +59,6 @@ class GuardedClock:
         self._read_at = now
         if abs(system_time - self.time - self._jump_s) > MAX_SKEW_S:
             self._jump_s, self._jumped_at = system_time - self.time, now
-            log.info("the clock has jumped: ahead_s=%d", self._jump_s)
         is_plausible = system_time <= max([self.time, *peer_times]) + MAX_SKEW_S
         if is_plausible or now - self._jumped_at >= JUMP_GUARD_S:
             self.time, self._jump_s = system_time, 0.0
@@ -96,9 +92,10 @@ class Upkeep:
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        # Any majority has a right clock. A node may have left many times, so that adds no vote.
-        unknown_clocks = 1 + len(members + restarting) - len(clocks + clocks_of_restarting)
-        may_decide = len(clocks) > unknown_clocks and not self.peers.own.silent_seeds
+        # Most clocks are right. So if the known ones are the larger group, one of them is.
+        votes = 1 + len(self.peers.read_clocks(self.peers.voters()))
+        unknown_clocks = sum(peer.clock_origin is None for peer in members + restarting)
+        may_decide = votes > unknown_clocks and not self.peers.own.silent_seeds
         # With 0, we free only what the cutoffs of other nodes allow.
         earliest = min(clocks + clocks_of_restarting) - EXPIRY_GRACE_S if may_decide else 0
         rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]

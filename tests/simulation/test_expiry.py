@@ -8,7 +8,7 @@ import pytest
 from counter.cluster import rpc
 from counter.cluster.membership import RESTART_S
 from counter.errors import Rejected
-from tests.simulation.network import EPOCH_S
+from tests.simulation.network import EPOCH_S, Network
 from tests.simulation.test_resets import both_ways, intercept_syncs
 
 TTL_S = 60  # as in short_lifetimes
@@ -73,6 +73,17 @@ def test_a_full_node_whose_clock_jumps_ahead_keeps_the_records_that_have_not_exp
     network.wait_until(node.has_joined)
     node.request("POST /increment/a", key="order-1")
     network.clock_errors["h1:1"] = 86_400
+    node.request("POST /increment/b", key="order-2")
+    network.clock_errors.clear()
+    assert node.request("POST /increment/a", key="order-1").body["count"] == 1
+
+
+def test_a_full_node_that_boots_with_a_fast_clock_keeps_its_records_while_it_joins(network, disks):
+    network.config = replace(network.config, max_idempotency_keys=1)
+    node = network.start("h1:1")
+    node.request("POST /increment/a", key="order-1")
+    network.clock_errors["h1:1"] = 86_400
+    node = restart(network, node, ["gone:1"])
     node.request("POST /increment/b", key="order-2")
     network.clock_errors.clear()
     assert node.request("POST /increment/a", key="order-1").body["count"] == 1
@@ -610,7 +621,8 @@ def test_a_replayed_heartbeat_from_a_fast_clock_expires_no_key(network, trio):
     assert [node.count() for node in trio] == [1, 1, 1]
 
 
-def test_a_stray_that_crashes_and_restarts_has_only_one_vote(network, disks):
+@pytest.mark.parametrize("address", ["h9:1", "h8:1"])
+def test_a_stray_that_crashes_and_restarts_has_only_one_vote(network, disks, address):
     node, stray = network.start("h1:1", keep=LONG_KEEP), network.start("h9:1")
     for each in node, stray:
         each.increment("visits@1m", 7)
@@ -618,14 +630,24 @@ def test_a_stray_that_crashes_and_restarts_has_only_one_vote(network, disks):
     stray = restart(network, stray, ["h1:1"])
     network.run(3)
     network.kill(stray.address)
-    network.cut_links = {("h1:1", "h9:1"), ("h9:1", "h9:1")}  # so nobody sees who has the address
-    network.start(stray.address, ["h1:1"], file=stray.release_file())
+    network.cut_links = {("h1:1", "h9:1"), (address, "h9:1")}  # so nobody sees who has the address
+    network.start(address, ["h1:1"], file=stray.release_file())
     network.run(20)
     assert read_first_minute(node) == 7
 
 
+def test_a_stray_cannot_outvote_the_clocks_from_many_addresses(network, stray):
+    for address in "h6:1", "h7:1", "h8:1":
+        network.shut_down(stray.address)
+        network.clock_errors[address] = 86_400
+        stray = network.start(address, ["h1:1"], file=stray.release_file())
+        network.run(30)
+    assert read_first_minute(network.nodes["h1:1"]) == 7
+
+
 @pytest.mark.parametrize("addresses", [["h2:1", "h2:1"], ["h6:1", "h7:1"]], ids=str)
-def test_a_fast_clock_does_not_become_a_majority_by_restarting(network, disks, addresses):
+@pytest.mark.parametrize("stop", [Network.shut_down, Network.kill])
+def test_a_fast_clock_does_not_become_a_majority_by_restarting(network, disks, addresses, stop):
     seeds = [f"h{number}:1" for number in range(1, 6)]
     first, second, *others = [network.start(each, seeds, keep=LONG_KEEP) for each in seeds]
     first.increment("visits@1m", 7)
@@ -635,12 +657,12 @@ def test_a_fast_clock_does_not_become_a_majority_by_restarting(network, disks, a
     network.clock_errors = dict.fromkeys(minority, 86_400)
     network.kill(first.address)
     restart(network, first, seeds, keep=LONG_KEEP)
-    for address in addresses:
-        network.run(30)
-        network.shut_down(second.address)
-        second = network.start(address, seeds, file=second.release_file(), keep=LONG_KEEP)
     network.run(30)
-    network.shut_down(second.address)
+    for address in addresses:
+        stop(network, second.address)
+        second = network.start(address, seeds, keep=LONG_KEEP)
+        network.run(30)
+    stop(network, second.address)
     network.run(10)
     network.clock_errors.clear()
     network.heal()

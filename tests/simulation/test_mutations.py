@@ -11,6 +11,7 @@ import pytest
 
 from counter.cluster import strays
 from counter.cluster.lifecycle import Lifecycle
+from counter.cluster.membership import PeerView
 from counter.cluster.upkeep import GuardedClock, Upkeep
 from counter.crdt.idempotency import IdempotencyRecords
 from counter.crdt.resets import Corrections
@@ -25,6 +26,7 @@ from tests.mutations import mutate
 from tests.simulation import test_expiry as expiry
 from tests.simulation import test_resets as resets
 from tests.simulation import test_wrong_clocks as clocks
+from tests.simulation.network import Network
 from tests.simulation.schedule import run_schedule
 
 pytestmark = pytest.mark.heavy
@@ -159,10 +161,11 @@ CAUGHT_BY_SCENARIOS = {
         clocks.test_a_fast_clock_expires_nothing_while_the_other_node_restarts,
     ),
     "each restart gives a clock another vote": (
-        (Upkeep.expire, "len(clocks) >", "len(clocks + clocks_of_restarting) >"),
+        (PeerView.voters, "peer.was_alive_since(newest)", "True"),
         partial(
             expiry.test_a_fast_clock_does_not_become_a_majority_by_restarting,
             addresses=["h6:1", "h7:1"],
+            stop=Network.kill,
         ),
     ),
     "the fastest clock decides": (
@@ -170,7 +173,7 @@ CAUGHT_BY_SCENARIOS = {
         partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
     ),
     "a minority of the clocks is enough": (
-        (Upkeep.expire, "len(clocks) > unknown_clocks", "True"),
+        (Upkeep.expire, "votes > unknown_clocks", "True"),
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a jump of the clock is believed at once": (
