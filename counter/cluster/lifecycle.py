@@ -225,8 +225,8 @@ class Lifecycle:
         def is_done() -> bool:
             """Return whether our counts are with every reachable peer, and with at least one."""
             peers = self.peers.known()
-            if not peers:  # a seed may be about to start, and have no other source
-                return bool(self.config.data) or not self.config.peers
+            if not peers:  # another node may be about to start, and have no other source
+                return bool(self.config.data) or not (self.config.peers or self.peers.restarting())
             caught_up = [peer for peer in peers if covers(peer.vector, vector)]
             has_a_copy = any(peer.was_alive_since(started_at) for peer in caught_up)
             return has_a_copy and all(peer in caught_up for peer in peers if peer.is_reachable)
