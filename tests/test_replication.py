@@ -12,7 +12,6 @@ from counter.config import Config
 from counter.crdt.idempotency import Key
 from counter.crdt.table import MAX_SEQ, new_id
 from counter.errors import PeerError, Reason, Rejected
-from counter.model.windows import Policy
 from counter.process.threads import Runtime
 from counter_server import build_node, internal_routes
 from tests.cluster.fakes import ManualClock, new_member, new_message, serve
@@ -222,7 +221,7 @@ def new_store_with_every_kind_of_row():
     reset(store, "a", 3)
     reset(store, "a", 4)  # leaves a tombstone
     add(store, "old@1s", now=NOW - HOUR)
-    store.collector.expire_windows(frozenset([Policy(())]), NOW, NOW)
+    store.collector.expire_windows(frozenset([()]), NOW, NOW)
     store.ownership.close(ID)
     return store
 

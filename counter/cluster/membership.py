@@ -33,9 +33,9 @@ class Peer:
     Attributes:
         member: Its latest entry in the member list.
         heard_at: When it issued that entry, on our monotonic clock.
-        found_at: The same for the first of its entries that we received.
         state: Whether it is alive, as far as any node knows.
         has_responded: Whether it responded to our last heartbeat; None until one has ended.
+        first_response_at, last_response_at: When we sent the heartbeats that got those.
         has_joined: Whether it has caught up since it started.
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
@@ -46,9 +46,10 @@ class Peer:
 
     member: Member
     heard_at: float
-    found_at: float
     state: PeerState
     has_responded: bool | None = None
+    first_response_at: float = 0.0
+    last_response_at: float = -math.inf
     has_joined: bool = False
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
@@ -120,9 +121,12 @@ class PeerView:
         return [peer for peer in self._peers.values() if peer.is_reachable]
 
     def voters(self) -> list[Peer]:
-        """Return the peers seen alive since the newest appeared, so none is another's successor."""
-        newest = max((peer.found_at for peer in self._peers.values()), default=0)
-        return [peer for peer in self.known() if peer.was_alive_since(newest)]
+        """Return the peers that were running at one moment, so that no machine is among them twice.
+
+        A machine that crashes and returns at a new address is listed once for each process.
+        """
+        moment = max((peer.first_response_at for peer in self._peers.values()), default=0)
+        return [peer for peer in self.known() if peer.last_response_at >= moment]
 
     def restarting(self) -> list[Peer]:
         """Return the peers that have left within the hour, and whose address nobody has taken.

@@ -14,7 +14,7 @@ from counter.crdt.slots import Cutoff
 from counter.crdt.table import Vector
 from counter.errors import Reason, Rejected
 from counter.model.names import parse_width
-from counter.model.windows import Calendar, Policy, Scope, longest_keeps
+from counter.model.windows import Calendar, Scope, longest_keeps
 
 
 def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: float) -> None:
@@ -22,8 +22,8 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
     for row in sync.rows or ():
         if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
             others = [p for p in peers.known() + peers.restarting() if p.id != sync.sender.id]
-            voters = [peer for peer in peers.voters() if peer in others and peer.is_reachable]
-            having = 1 + sum(row.is_in(peer.vector) for peer in voters)
+            voters = [peer for peer in peers.voters() if peer.is_reachable]
+            having = sum(peer.id == sync.sender.id or row.is_in(peer.vector) for peer in voters)
             nodes = 1 + bool(own) + sum(bool(p.vector) or not p.is_reachable for p in others)
             is_minority = having <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2
             if is_minority and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
@@ -36,7 +36,7 @@ def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -
     """Return the oldest window in a scope that any node keeps, by the slowest clock."""
     members, width = peers.known() + peers.restarting(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
-    keeps = longest_keeps(frozenset(map(Policy.parse, rules)), width)
+    keeps = longest_keeps(frozenset(map(tuple, rules)), width)
     shared = [each for each in keeps if each.includes(scope.prefix) or scope.includes(each.prefix)]
     time = min([now, *peers.read_clocks(members)])
     return calendar.window_at(width, time) - max(keeps[each] for each in shared)

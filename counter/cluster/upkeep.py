@@ -19,7 +19,6 @@ from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.model.names import parse_name
-from counter.model.windows import Policy
 from counter.process.system import Clock
 from counter.store.store import Store
 
@@ -84,23 +83,22 @@ class Upkeep:
 
     def expire(self) -> None:
         """Free the windows that have expired for every member. If full, free expired keys too."""
-        members, restarting = self.peers.known(), self.peers.restarting()
-        clocks, clocks_of_restarting = self._read_clocks(), self.peers.read_clocks(restarting)
-        now = statistics.median_low(clocks)
+        members = self.peers.known() + self.peers.restarting()
+        votes = self._read_clocks(self.peers.voters())
+        now = statistics.median_low(votes)
 
         self.store.collector.distrust_times_after(now + MAX_SKEW_S)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        # Most clocks are right. So if the known ones are the larger group, one of them is.
-        votes = 1 + len(self.peers.read_clocks(self.peers.voters()))
-        unknown_clocks = sum(peer.clock_origin is None for peer in members + restarting)
-        may_decide = votes > unknown_clocks and not self.peers.own.silent_seeds
+        # Most clocks are right. So if the voters outnumber the unknown ones, we know a right one.
+        unknown_clocks = sum(peer.clock_origin is None for peer in members)
+        may_decide = len(votes) > unknown_clocks and not self.peers.own.silent_seeds
         # With 0, we free only what the cutoffs of other nodes allow.
-        earliest = min(clocks + clocks_of_restarting) - EXPIRY_GRACE_S if may_decide else 0
-        rules = [self.config.keep, *(peer.member.keep for peer in members + restarting)]
-        policies = frozenset(map(Policy.parse, rules))
-        self.store.collector.expire_windows(policies, earliest, now, is_solo=len(rules) == 1)
+        earliest = min(self._read_clocks(members)) - EXPIRY_GRACE_S if may_decide else 0
+        rules = [self.config.keep, *(peer.member.keep for peer in members)]
+        policies = frozenset(map(tuple, rules))
+        self.store.collector.expire_windows(policies, earliest, now, is_solo=not members)
 
     def collect_garbage(self) -> None:
         """Free expired idempotency records and deleted counters.
@@ -108,7 +106,8 @@ class Upkeep:
         A sync with every member comes first. It reveals any request that two nodes have counted,
         and any increment that has raced a deletion.
         """
-        usage, vector, clocks = self.store.usage(), self.store.vector(), self._read_clocks()
+        usage, vector = self.store.usage(), self.store.vector()
+        clocks = self._read_clocks(self.peers.known())
         if (usage.idempotency_keys or usage.garbage_rows) and self._sync_with_all(vector):
             grace_s = min(EXPIRY_GRACE_S, self.config.idempotency_window)
             self.store.collector.expire_keys(min(clocks) - grace_s)
@@ -126,7 +125,7 @@ class Upkeep:
         is_same_membership = {peer.id for peer in after} == {peer.id for peer in members}
         return not late and is_same_membership and all(covers(p.vector, vector) for p in after)
 
-    def _read_clocks(self) -> list[float]:
-        """Return our guarded time, and the times of those members that have told us."""
-        peer_clocks = self.peers.read_clocks(self.peers.known())
-        return [self.clock.read(peer_clocks), *peer_clocks]
+    def _read_clocks(self, peers: list[Peer]) -> list[float]:
+        """Return our guarded time, and the times of those of some peers that have told us."""
+        own = self.clock.read(self.peers.read_clocks(self.peers.known()))
+        return [own, *self.peers.read_clocks(peers)]

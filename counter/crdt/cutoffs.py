@@ -14,7 +14,7 @@ from counter.crdt.slots import Cutoff
 from counter.crdt.table import Table
 from counter.errors import Reason, Rejected
 from counter.model.names import PLAIN, Width, parse_width
-from counter.model.windows import Calendar, Policy
+from counter.model.windows import Calendar, Policy, windows_to_keep
 
 
 class Cutoffs:
@@ -31,7 +31,8 @@ class Cutoffs:
         if width is PLAIN:
             return range(1)
         current = self._calendar.window_at(width, now)
-        first = max(current - self._policy.keep(counter, width), self.under(counter).get(width, 0))
+        keep = windows_to_keep(self._policy, counter, width)
+        first = max(current - keep, self.under(counter).get(width, 0))
         return range(first, current + 1)  # which is empty if this node's clock has gone back
 
     def under(self, prefix: str) -> dict[Width, int]:

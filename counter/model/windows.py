@@ -14,8 +14,6 @@ restart, and a window is deleted only if all of them allow it.
 """
 
 import re
-from collections.abc import Iterable
-from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from typing import NamedTuple
@@ -37,6 +35,8 @@ DEFAULT_KEEP = {"s": 10, "m": 60, "h": 168, "d": 400, "w": 106, "mo": 36}
 LIMITER_PREFIX, LIMITER_KEEP = "limits:", 1
 
 RULE = re.compile("([^@]{0,256})@([^=]{1,16})=([0-9]{1,4})")
+
+Policy = tuple[str, ...]  # one node's rules; of two for the same counters, the later one applies
 
 
 class Span(NamedTuple):
@@ -130,28 +130,18 @@ class Rule(NamedTuple):
         return cls(prefix=match[1], width=parse_width(match[2]), keep=int(match[3]))
 
 
-@dataclass(frozen=True)
-class Policy:
-    """The rules of one node. Of two for the same prefix and width, the later one applies."""
-
-    rules: tuple[Rule, ...]
-
-    @classmethod
-    def parse(cls, texts: Iterable[str]) -> "Policy":
-        """Parse the values of --keep. Raises ValueError."""
-        return cls(tuple(map(Rule.parse, texts)))
-
-    def keep(self, counter: str, width: Width) -> int:
-        """Return how many past windows to keep for a counter, or for a prefix of counters."""
-        for prefix, keep in _keep_by_prefix(self.rules, width).items():
-            if counter.startswith(prefix):
-                return keep
-        return DEFAULT_KEEP[width.unit]
+def windows_to_keep(policy: Policy, counter: str, width: Width) -> int:
+    """Return how many past windows to keep for a counter, or for a prefix of counters."""
+    for prefix, keep in _keep_by_prefix(policy, width).items():
+        if counter.startswith(prefix):
+            return keep
+    return DEFAULT_KEEP[width.unit]
 
 
 @lru_cache(maxsize=256)
-def _keep_by_prefix(rules: tuple[Rule, ...], width: Width) -> dict[str, int]:
-    """Return what the rules say about one width, with the longest prefix first."""
+def _keep_by_prefix(policy: Policy, width: Width) -> dict[str, int]:
+    """Return what a policy says about one width, with the longest prefix first."""
+    rules = [Rule.parse(text) for text in policy]
     keeps = {LIMITER_PREFIX: LIMITER_KEEP}
     for text in width.text.removesuffix(UNIQUE), width.text:  # a rule for 1d covers 1d:unique too
         keeps |= {rule.prefix: rule.keep for rule in rules if rule.width.text == text}
@@ -178,10 +168,10 @@ def longest_keeps(policies: frozenset[Policy], width: Width) -> dict[Scope, int]
     """
     prefixes = {""}
     for policy in policies:
-        prefixes.update(_keep_by_prefix(policy.rules, width))
+        prefixes.update(_keep_by_prefix(policy, width))
     keeps = {}
     for prefix in sorted(prefixes):
         longer = sorted(other for other in prefixes - {prefix} if other.startswith(prefix))
         scope = Scope(width=width.text, prefix=prefix, exceptions=tuple(longer))
-        keeps[scope] = max(policy.keep(prefix, width) for policy in policies)
+        keeps[scope] = max(windows_to_keep(policy, prefix, width) for policy in policies)
     return keeps

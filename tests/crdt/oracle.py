@@ -20,7 +20,6 @@ from counter.crdt import blocks, decoding, ownership
 from counter.crdt.idempotency import Key
 from counter.crdt.slots import Baseline, ResetShard, Shard, Undo
 from counter.crdt.table import Delta, WriteId, covers
-from counter.model.windows import Policy
 from counter.store.operations import Action
 from counter.store.store import Store
 from tests.helpers import NOW, count, delete, new_write
@@ -79,7 +78,7 @@ class Node:
 
     def __init__(self, node_id, keep, file):
         self.id, self.file, self.operations = node_id, file, file.operations
-        self.policy = Policy.parse(keep)
+        self.policy = tuple(keep)
         self.store = Store(Config(data="file", keep=keep), node_id, new_salt=lambda: "salt")
         self.collection = None  # the vector to collect, and the members still to be synced with
         rows = sorted(file.rows.values(), key=lambda row: row.seq)

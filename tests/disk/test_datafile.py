@@ -12,7 +12,6 @@ from counter.cluster.rpc import Member
 from counter.crdt.table import new_id
 from counter.disk.database import back_up
 from counter.errors import DataFileError
-from counter.model.windows import Policy
 from tests.disk.files import (
     collect_garbage,
     dump,
@@ -48,7 +47,7 @@ def close_and_compare(path, store, file):
 
 def expire(store):
     store.collector.expire_keys(AFTER_EXPIRY)
-    store.collector.expire_windows(frozenset([Policy.parse([])]), AFTER_EXPIRY, AFTER_EXPIRY)
+    store.collector.expire_windows(frozenset([()]), AFTER_EXPIRY, AFTER_EXPIRY)
 
 
 def is_on_disk(text, path):

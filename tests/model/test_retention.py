@@ -3,11 +3,11 @@
 import pytest
 
 from counter.model.names import parse_width, width_of
-from counter.model.windows import Policy, Scope, longest_keeps
+from counter.model.windows import Rule, Scope, longest_keeps, windows_to_keep
 
 
 def keep(counter, *rules):
-    return Policy.parse(rules).keep(counter, width_of(counter))
+    return windows_to_keep(rules, counter, width_of(counter))
 
 
 def test_the_longest_matching_prefix_decides():
@@ -33,11 +33,11 @@ def test_rate_limits_keep_one_window_unless_a_rule_names_them():
 @pytest.mark.parametrize("rule", ["", "1d=3", "@1d", "@1d=0", "@1d=4001", "@soon=3", "@1d:3=3"])
 def test_a_malformed_rule_is_rejected(rule):
     with pytest.raises(ValueError, match="@"):
-        Policy.parse([rule])
+        Rule.parse(rule)
 
 
 def test_each_counter_is_kept_for_as_long_as_any_policy_says():
-    policies = frozenset([Policy.parse(["@1d=30"]), Policy.parse(["billing/@1d=800"])])
+    policies = frozenset([("@1d=30",), ("billing/@1d=800",)])
     assert longest_keeps(policies, parse_width("1d")) == {
         Scope("1d", "", exceptions=("billing/", "limits:")): 400,
         Scope("1d", "billing/", exceptions=()): 800,

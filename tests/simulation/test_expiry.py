@@ -2,6 +2,7 @@
 
 import contextlib
 from dataclasses import replace
+from itertools import product
 
 import pytest
 
@@ -683,3 +684,56 @@ def test_a_late_sync_from_a_replaced_node_does_not_bring_back_a_deleted_counter(
     with contextlib.suppress(Rejected):
         node.handle_peer(rpc.SYNC, late)
     assert node.count() == 0
+
+
+# One machine that crashes and returns at new addresses is listed many times, but has one vote.
+
+
+def test_crashed_fast_clocks_do_not_make_a_full_node_drop_live_records(network):
+    network.config = replace(network.config, max_idempotency_keys=1, idempotency_window=3600)
+    node, _ = (network.start(address, ["h1:1"]) for address in ("h1:1", "h2:1"))
+    for address in "h3:1", "h4:1", "h5:1":
+        network.clock_errors[address] = 86_400
+        network.start(address, ["h1:1"])
+        network.run(20)
+        network.kill(address)
+    for _ in range(2):
+        assert node.request("POST /increment/a", key="order-1").body["count"] == 1
+        network.run(10)
+
+
+def test_crashed_peers_do_not_outweigh_the_seeds_that_a_node_cannot_reach(network):
+    majority, minority = ["h1:1", "h2:1", "h3:1"], ["h4:1", "h5:1", "h6:1", "h7:1"]
+    seeds = [*majority, "h4:1"]
+    nodes = [network.start(address, seeds, keep=LONG_KEEP) for address in majority]
+    nodes[0].increment("visits@1m", 7)
+    network.cut_links = {*product(majority, minority), *product(minority, majority)}
+    network.start("h4:1", seeds).increment("other@1m")
+    for address in minority[1:]:
+        network.start(address, seeds)
+        network.run(40)
+        network.kill(address)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.heal()
+    network.run(30)
+    assert [read_first_minute(node) for node in nodes] == [7, 7, 7]
+
+
+@pytest.mark.parametrize("path", [rpc.SYNC, rpc.HEARTBEAT])
+def test_a_late_message_does_not_give_a_stray_a_second_vote(network, disks, path):
+    node, stray = network.start("h1:1", keep=LONG_KEEP), network.start("h9:1")
+    for each in node, stray:
+        each.increment("visits@1m", 7)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    stray = restart(network, stray, ["h1:1"])
+    network.run(3)
+    stray.peers.raise_beat()
+    late = stray.app.replicator.new_message(receiver=node.id, since=node.store.vector())
+    network.kill(stray.address)
+    network.cut_links = {("h1:1", "h9:1")}
+    network.start("h8:1", ["h1:1"], file=stray.release_file())
+    network.run(1)
+    with contextlib.suppress(Rejected):
+        node.handle_peer(path, late)
+    network.run(20)
+    assert read_first_minute(node) == 7

@@ -61,7 +61,7 @@ CAUGHT_BY_SCHEDULES = {
         (1, "a wrong count"),
     ),
     "cluster 1: a node expires windows by its own policy": (
-        (Upkeep.expire, "map(Policy.parse, rules)", "[Policy.parse(self.config.keep)]"),
+        (Upkeep.expire, "map(tuple, rules)", "[tuple(self.config.keep)]"),
         (0, "a window was deleted too soon"),
     ),
     "cluster 2: a node is ready without the counts": (
@@ -140,7 +140,7 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_key_outlasts_the_skew_of_a_new_node,
     ),
     "a full node waits for the slowest clock": (
-        (Upkeep.expire, "expire_keys(now)", "expire_keys(min(clocks))"),
+        (Upkeep.expire, "expire_keys(now)", "expire_keys(min(votes))"),
         expiry.test_keys_stay_within_the_limit_although_one_clock_is_a_day_behind,
     ),
     # Windows
@@ -153,15 +153,15 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_window_outlasts_the_skew_of_a_new_node,
     ),
     "the policy of a restarting member is ignored": (
-        (Upkeep.expire, "in members + restarting", "in members"),
+        (Upkeep.expire, "keep for peer in members", "keep for peer in self.peers.known()"),
         expiry.test_a_short_keep_deletes_nothing_while_the_other_node_restarts,
     ),
     "the clock of a restarting member is ignored": (
-        (Upkeep.expire, "min(clocks + clocks_of_restarting)", "min(clocks)"),
+        (Upkeep.expire, "_read_clocks(members)", "_read_clocks(self.peers.known())"),
         clocks.test_a_fast_clock_expires_nothing_while_the_other_node_restarts,
     ),
     "each restart gives a clock another vote": (
-        (PeerView.voters, "peer.was_alive_since(newest)", "True"),
+        (PeerView.voters, "peer.last_response_at >= moment", "True"),
         partial(
             expiry.test_a_fast_clock_does_not_become_a_majority_by_restarting,
             addresses=["h6:1", "h7:1"],
@@ -173,7 +173,7 @@ CAUGHT_BY_SCENARIOS = {
         partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
     ),
     "a minority of the clocks is enough": (
-        (Upkeep.expire, "votes > unknown_clocks", "True"),
+        (Upkeep.expire, "len(votes) > unknown_clocks", "True"),
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a jump of the clock is believed at once": (

@@ -7,7 +7,6 @@ import pytest
 from counter.crdt.idempotency import Key
 from counter.errors import Reason
 from counter.model.names import DAY_S, parse_width
-from counter.model.windows import Policy
 from tests.helpers import (
     HOUR,
     NOW,
@@ -23,7 +22,7 @@ from tests.helpers import (
 
 
 def expire(store, now, *policies):
-    policies = frozenset(Policy.parse(rules) for rules in policies or [[]])
+    policies = frozenset(tuple(rules) for rules in policies or [[]])
     store.collector.expire_windows(policies, now, now)
 
 
@@ -120,7 +119,7 @@ def test_a_cutoff_that_seemed_to_be_in_the_future_is_followed_once_the_clock_is_
     expire(peer, NOW + 100)
     sync(peer, store)
     for now in NOW - 100, NOW + 100:
-        store.collector.expire_windows(frozenset([Policy.parse([])]), earliest=0, now=now)
+        store.collector.expire_windows(frozenset([()]), earliest=0, now=now)
     assert "customer" not in find_text(store)
 
 
