@@ -6,11 +6,9 @@ import pytest
 from counter_client import Refused, Sum, Unreachable
 from counter_client.testing import run_node
 
-TODAY = datetime.now(timezone.utc).date()
-
 
 def day(days_ago):
-    return TODAY - timedelta(days_ago)
+    return datetime.now(timezone.utc).date() - timedelta(days_ago)
 
 
 def midnight(days_ago):
@@ -33,7 +31,7 @@ def counters(shared_node, connect):
 def test_one_counter_over_a_period(counters):
     assert counters.count("site/a@1d") == 4
     assert counters.count("site/a@1d", at=day(100)) == 1000
-    assert counters.count("site/a@1d", start=day(100), end=TODAY) == 1001
+    assert counters.count("site/a@1d", start=day(100), end=day(0)) == 1001
     assert counters.windows("site/a@1d", last=2) == [(midnight(1), 1), (midnight(0), 4)]
     assert counters.windows("site/a@1d", at=str(day(1))) == [(midnight(1), 1)]
     assert len(counters.windows("site/a@1d")) == 401
@@ -46,7 +44,7 @@ def test_period_in_the_far_future_has_no_counts(counters):
 
 def test_many_counters_over_a_period(counters):
     assert counters.top("site/", last=7) == [("site/b@1d", 20), ("site/a@1d", 5)]
-    assert list(counters.counts("site/", at=TODAY)) == [("site/a@1d", 4)]
+    assert list(counters.counts("site/", at=day(0))) == [("site/a@1d", 4)]
     assert counters.sum("site/", last=2) == Sum(25, 2, [(midnight(1), 21), (midnight(0), 4)])
     assert counters.sum("site/", window="none") == Sum(9, 1, [])
 
@@ -59,7 +57,7 @@ def test_rows_list_every_written_window(counters):
         ("site/b@1d", midnight(1), 20),
         ("site/plain", None, 9),
     ]
-    assert list(counters.rows("site/", at=TODAY)) == [("site/a@1d", midnight(0), 4)]
+    assert list(counters.rows("site/", at=day(0))) == [("site/a@1d", midnight(0), 4)]
 
 
 @pytest.mark.parametrize(
@@ -67,12 +65,12 @@ def test_rows_list_every_written_window(counters):
     [
         {},  # plain and daily counters do not add up
         {"last": 402},
-        {"at": f"{TODAY:%Y-%m}"},
+        {"at": f"{day(0):%Y-%m}"},
         {"start": midnight(1) + timedelta(hours=1)},
-        {"end": TODAY},
+        {"end": day(0)},
         {"last": 1, "window": "none"},
         {"last": 1, "window": "day"},
-        {"at": TODAY, "last": 1},
+        {"at": day(0), "last": 1},
         {"start": "yesterday"},
     ],
 )
@@ -90,7 +88,7 @@ def test_write_outside_the_retention_is_refused(counters, days_ago, problem):
 
 def test_plain_counter_takes_no_time(counters):
     with pytest.raises(Refused):
-        counters.increment("site/plain", at=TODAY)
+        counters.increment("site/plain", at=day(0))
 
 
 def test_corrections(counters):

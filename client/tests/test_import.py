@@ -10,8 +10,9 @@ from scripted_node import response
 
 from tests.helpers import wait_until, write_private
 
-TODAY = datetime.now(timezone.utc).date()
-YESTERDAY = TODAY - timedelta(1)
+
+def day(days_ago):
+    return datetime.now(timezone.utc).date() - timedelta(days_ago)
 
 
 @pytest.fixture
@@ -27,10 +28,10 @@ def load(run, tmp_path):
 
 def test_export_and_import_copy_windows_to_another_cluster(run, load, counter_node):
     run("incr", 'copy/a,"b"', -3)
-    run("incr", "copy/daily@1d", 5, "--at", TODAY - timedelta(300))
+    run("incr", "copy/daily@1d", 5, "--at", day(300))
     run("incr", "copy/daily@1d", 6)
     run("incr", "copy/hourly@1h", 7)
-    run("incr", "copy/monthly@1mo", 8, "--at", TODAY - timedelta(300))
+    run("incr", "copy/monthly@1mo", 8, "--at", day(300))
     exported = run("export", "copy/").stdout
     assert len(exported.splitlines()) == 6
     assert load(exported, options=["--servers", counter_node]).status == 0
@@ -50,7 +51,7 @@ def test_formulas_are_escaped_in_an_export_and_restored_by_an_import(run, load, 
 
 
 def test_repeated_import_adds_nothing_and_says_so(run, load):
-    lines = ["again/a,10", f"again/b@1d,{TODAY},20", f"again/b@1d,{TODAY},1"]
+    lines = ["again/a,10", f"again/b@1d,{day(0)},20", f"again/b@1d,{day(0)},1"]
     assert load(*lines) == (0, "rows imported: 2\n", "")
     assert load(*lines).status == 1
     repeated = load(*lines, options=["--add"])
@@ -66,8 +67,8 @@ def test_import_leaves_no_other_counters(run, load, counter_node):
 @pytest.mark.parametrize(("option", "total"), [("--add", 2000), ("--set", 1900)])
 def test_import_asks_what_to_do_with_an_existing_counter(run, load, option, total):
     name = f"rotated{option}@24h"
-    load(f"{name},{TODAY - timedelta(2)},900", f"{name},{YESTERDAY},100")
-    next_file = [f"{name},{TODAY},200", f"{name},{YESTERDAY},800"]
+    load(f"{name},{day(2)},900", f"{name},{day(1)},100")
+    next_file = [f"{name},{day(0)},200", f"{name},{day(1)},800"]
     status, _, errors = load(*next_file)
     assert status == 1
     assert "use --add to add to them, or --set to replace" in errors
@@ -101,7 +102,7 @@ def test_token_can_import_under_its_prefix(run, load, tmp_path, monkeypatch):
         monkeypatch.setenv("COUNTER_TOKEN", "shop")
         status, _, errors = load("shop/a,1", "blog/a,1")
         assert (status, errors.startswith("counter: blog/a,: ")) == (1, True)
-        assert load("shop/a,5", f"shop/b@1d,{TODAY},7").status == 0
+        assert load("shop/a,5", f"shop/b@1d,{day(0)},7").status == 0
         assert run("ls", "shop/").stdout == "shop/a\t5\nshop/b@1d\t7\n"
 
 
@@ -163,7 +164,7 @@ def test_rows_older_than_the_retention_are_skipped_only_on_request(run, load):
 
 
 def test_set_refuses_a_part_of_a_window(load):
-    result = load(f"partly@1d,{YESTERDAY}T10:00:00Z,1", options=["--set"])
+    result = load(f"partly@1d,{day(1)}T10:00:00Z,1", options=["--set"])
     assert result.status == 1
     assert "the time at which it starts" in result.stderr
 
@@ -216,7 +217,7 @@ def test_simultaneous_imports_count_once(run, load, monkeypatch):
     assert run("get", "raced").stdout == "5\n"
 
 
-@pytest.mark.parametrize("line", ["a,x", "b,", "c,1.5", "d", "e@1d,1", f"f,{TODAY},1", '"g,1'])
+@pytest.mark.parametrize("line", ["a,x", "b,", "c,1.5", "d", "e@1d,1", f"f,{day(0)},1", '"g,1'])
 def test_malformed_line_stops_the_import(run, load, line):
     status, output, errors = load("ok,1", line)
     assert (status, output) == (1, "")
@@ -226,7 +227,7 @@ def test_malformed_line_stops_the_import(run, load, line):
 
 def test_import_reports_every_row_that_a_node_would_reject(run, load):
     invalid = [",1", "a/../b,3", "g@1d,2026-11,1", "h@1d,2999-01-01,1", "i@1d,2026-11-03 10:00,1"]
-    invalid += ["k@12mo,2026,1", "l@1d,20261103,1", "m@1mo,202610,1", f"j@1d:400,{TODAY},1"]
+    invalid += ["k@12mo,2026,1", "l@1d,20261103,1", "m@1mo,202610,1", f"j@1d:400,{day(0)},1"]
     status, output, errors = load(*invalid, "ok,1")
     assert (status, output) == (1, "")
     assert f"rows rejected: {len(invalid)}\n" in errors
