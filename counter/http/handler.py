@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler
 from io import BufferedReader
 from typing import Any
 
-from counter.errors import Invalid, Reason, Rejected
+from counter.errors import Invalid, Rejected
 from counter.http import exchange
 from counter.http.connections import CLIENT_TIMEOUT_S, LINGER_S, ConnectionTable
 from counter.http.exchange import BLOCK_BYTES, HttpRequest, Response
@@ -18,7 +18,6 @@ MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a l
 STREAM_PAUSE_S = 0.1
 MAX_PAUSES_PER_S = 1000  # for all streams together, so that many idle ones cost little
 
-METHODS = {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 PEER_PREFIX = "/internal/"
 PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
 TLS_HANDSHAKE = b"\x16"  # its first byte
@@ -71,8 +70,6 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def _respond(self, request: HttpRequest) -> None:
         """Pass a request to its handler, and send the response."""
-        if request.method not in METHODS:
-            raise Rejected(Reason.UNKNOWN_METHOD, f"unsupported method {request.method}")
         length = exchange.body_length(request)
         if request.target.startswith(PEER_PREFIX):
             body = self._read_body(request, length, limit=math.inf)

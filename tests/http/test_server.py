@@ -133,8 +133,8 @@ def test_blank_lines_between_pipelined_requests_are_ignored(send):
 
 @pytest.mark.parametrize(
     "data",
-    [make_request("/", "BREW"), b"a" * 70_000, b"\x16"],
-    ids=["unknown-method", "oversized-line", "tls-handshake"],
+    [b"a" * 70_000, b"\x16"],
+    ids=["oversized-line", "tls-handshake"],
 )
 def test_protocol_errors_are_problem_documents(send, data):
     assert b"application/problem+json" in read_all(send(data))
