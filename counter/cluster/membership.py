@@ -35,8 +35,9 @@ class Peer:
         heard_at: When it issued that entry, on our monotonic clock.
         state: Whether it is alive, as far as any node knows.
         has_responded: Whether it responded to our last heartbeat; None until one has ended.
-        first_response_at, last_response_at: When we sent the heartbeats that got those.
+        first_response_at, last_response_at: It ran from before the one until after the other.
         has_joined: Whether it has caught up since it started.
+        is_stopping: Whether it has begun to shut down, and so passes on no further writes.
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
         clock_origin: Its Unix time when our monotonic clock was 0; None until it has told us.

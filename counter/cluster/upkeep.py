@@ -11,9 +11,9 @@ that has reached none of its cluster waits for its seeds. But a node without roo
 expired records at once, and so a retry that an absent member has also counted may count twice.
 """
 
-import statistics
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from statistics import median_low
 
 from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
 from counter.config import Config
@@ -85,7 +85,8 @@ class Upkeep:
         """Free the windows that have expired for every member. If full, free expired keys too."""
         members = self.peers.known() + self.peers.restarting()
         votes = self._read_clocks(self.peers.voters())
-        now = statistics.median_low(votes)
+        # Crashed peers can distort one median, and those that are cut off the other.
+        now = min(median_low(self._read_clocks(self.peers.known())), median_low(votes))
 
         self.store.collector.distrust_times_after(now + MAX_SKEW_S)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:

@@ -737,3 +737,46 @@ def test_a_late_message_does_not_give_a_stray_a_second_vote(network, disks, path
         node.handle_peer(path, late)
     network.run(20)
     assert read_first_minute(node) == 7
+
+
+def test_a_slow_heartbeat_does_not_give_a_stray_a_second_vote(network, disks, monkeypatch):
+    """The process that responds to it had not started when it was sent."""
+    node, stray = network.start("h1:1", keep=LONG_KEEP), network.start("h8:1")
+    for each in node, stray:
+        each.increment("visits@1m", 7)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    stray = restart(network, stray, ["h1:1"])
+    network.run(3)
+    network.kill("h8:1")
+    stray = network.start("h9:1", ["h1:1"], file=stray.release_file())
+    network.run(2)
+    round_trip, delayed = network.round_trip, []
+
+    def delay_one_probe(source, address, *arguments):
+        if source is node and address == "h8:1" and not delayed:
+            delayed.append(address)
+            network.sleep(2)
+        return round_trip(source, address, *arguments)
+
+    monkeypatch.setattr(network, "round_trip", delay_one_probe)
+    network.wait_until(lambda: delayed)
+    network.run(1.5)
+    network.kill("h9:1")
+    network.cut_links = {("h1:1", "h9:1")}
+    network.start("h8:1", ["h1:1"], file=stray.release_file())
+    network.run(30)
+    assert read_first_minute(node) == 7
+
+
+def test_a_restart_does_not_take_the_vote_from_right_clocks_that_are_cut_off(network):
+    network.config = replace(network.config, max_idempotency_keys=1, idempotency_window=3600)
+    seeds = [f"h{number}:1" for number in range(1, 6)]
+    node, *_ = [network.start(address, seeds) for address in seeds]
+    network.run(10)
+    network.partition(seeds[:3])
+    node.request("POST /increment/a", key="order-1")
+    network.clock_errors = {"h2:1": 86_400, "h3:1": 86_400}
+    network.shut_down("h3:1")
+    network.start("h3:1", seeds)
+    network.run(60)
+    assert node.store.usage().idempotency_keys == 1
