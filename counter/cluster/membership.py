@@ -52,6 +52,7 @@ class Peer:
     first_response_at: float = 0.0
     last_response_at: float = -math.inf
     has_joined: bool = False
+    is_stopping: bool = False
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
     clock_origin: float | None = None

@@ -2,7 +2,7 @@
 
 A message is one HTTP body of JSON Lines, each of which is signed; see signing.py.
 
-    [[sender, receiver, time, has_joined, vector, members, [], purged], 450]     450 rows follow
+    [[sender, receiver, time, has_joined, vector, members, [], ...], 450]        450 rows follow
     [row, row, ...]                                                             a page of 200
     [row, row, ...]                                                             a page of 200
     [row, row, ...]                                                             a page of 50
@@ -80,6 +80,7 @@ class Message(NamedTuple):
         members: In a heartbeat, the sender's peers.
         rows: In a sync, all that the receiver lacks of `vector`. None if they were left out.
         purged: Empty unless `rows` is the sender's whole table; see Delta.
+        is_stopping: Whether the sender has begun to shut down.
     """
 
     sender: Member
@@ -90,6 +91,7 @@ class Message(NamedTuple):
     members: Annotated[list[Member], lambda members: len(members) <= MAX_PEERS]
     rows: list[Row] | None
     purged: dict[Id, int]
+    is_stopping: bool = False
 
     def encode(self) -> Iterator[bytes]:
         """Yield the lines of a request or a response."""
