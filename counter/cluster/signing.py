@@ -4,7 +4,7 @@ Each request and its response have a key of their own, which both nodes derive f
 
     key = HMAC(secret, path, settings, nonce)
 
-    Counter-Settings: protocol=4&--cluster=counter&--time-zone=UTC
+    Counter-Settings: protocol=4.0&--cluster=counter&--time-zone=UTC
     Counter-Signature: nonce.HMAC(key, "header")        checked before the body is read
     ["mac 1", line 1]       mac 1 = HMAC(key, "request" or "response", line 1)
     ["mac 2", line 2]       mac 2 = HMAC(key, mac 1, line 2)
@@ -27,7 +27,7 @@ from urllib.parse import parse_qsl, urlencode
 from counter.config import Config
 from counter.errors import ConfigError, Invalid, Reason, Rejected
 
-PROTOCOL = "4"
+PROTOCOL = "4.0"
 SETTINGS, SIGNATURE = "counter-settings", "counter-signature"
 MIN_SECRET_BYTES = 16
 MAX_LINE_BYTES = 16 * 1024 * 1024  # enough for a page of the idempotency records of full batches

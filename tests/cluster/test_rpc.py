@@ -1,5 +1,7 @@
 """The encoding of messages, and their delivery over real sockets to peers that misbehave."""
 
+import json
+
 import pytest
 
 from counter.cluster.rpc import HEARTBEAT, MAX_PEERS, SYNC, Body, Message, PeerClient
@@ -144,3 +146,9 @@ def test_the_retry_session_keeps_its_connection(node):
         pools = session.get_adapter("http://").poolmanager.pools
         [key] = pools.keys()
         assert (pools[key].num_requests, pools[key].num_connections) == (3, 1)
+
+
+def test_a_message_may_have_fields_that_a_later_version_has_added():
+    message = new_message()
+    later = message._replace(sender=[*message.sender, "added"])
+    assert Message.decode([json.dumps([[*later, "added"], 0]).encode()]) == message
