@@ -223,12 +223,14 @@ class Lifecycle:
         started_at = self.clock.monotonic()
 
         def is_done() -> bool:
-            """Return whether our counts are with every reachable peer, and with at least one."""
+            """Return whether our counts are with every reachable peer, and with one that stays."""
             peers = self.peers.known()
-            if not peers:  # another node may be about to start, and have no other source
-                return bool(self.config.data) or not (self.config.peers or self.peers.restarting())
             caught_up = [peer for peer in peers if covers(peer.vector, vector)]
-            has_a_copy = any(peer.was_alive_since(started_at) for peer in caught_up)
+            if staying := [peer for peer in peers if not peer.is_stopping]:
+                has_a_copy = any(p in caught_up and p.was_alive_since(started_at) for p in staying)
+            else:  # another node may be about to start, and have no other source
+                is_solo = not self.config.peers and not self.peers.members()
+                has_a_copy = is_solo or bool(self.config.data)
             return has_a_copy and all(peer in caught_up for peer in peers if peer.is_reachable)
 
         self.gossip.contact_seeds()
