@@ -108,7 +108,7 @@ class Upkeep:
         and any increment that has raced a deletion.
         """
         usage, vector = self.store.usage(), self.store.vector()
-        clocks = self._read_clocks(self.peers.known())
+        clocks = self._read_clocks(self.peers.known() + self.peers.restarting())
         if (usage.idempotency_keys or usage.garbage_rows) and self._sync_with_all(vector):
             grace_s = min(EXPIRY_GRACE_S, self.config.idempotency_window)
             self.store.collector.expire_keys(min(clocks) - grace_s)

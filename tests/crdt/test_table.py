@@ -4,6 +4,7 @@ import uuid
 
 import pytest
 
+from counter.crdt.slots import Owner
 from counter.crdt.table import Table, WriteId, new_id
 
 A, B = "aaaaaaaa-0000-8000", "bbbbbbbb-0000-8000"
@@ -65,12 +66,13 @@ def test_a_removal_spares_a_value_that_it_has_not_seen():
 
 def test_a_node_that_missed_a_purged_tombstone_still_drops_the_row():
     a, b, c = new_table(), new_table(), new_table()
-    a.write(A, "removed", 1)
+    removed = Owner(A)
+    a.write(A, removed, 1)
     send(a, b)
     send(a, c)
     b.write(B, "own", 2)
-    a.remove(A, "removed")
-    a.purge_tombstone(a.tombstones["removed"])
+    a.remove(A, removed)
+    a.purge_tombstone(a.tombstones[removed])
     send(a, b)
     send(b, c)
     assert values(b) == values(c) == {"own": 2}

@@ -90,6 +90,19 @@ def test_a_full_node_that_boots_with_a_fast_clock_keeps_its_records_while_it_joi
     assert node.request("POST /increment/a", key="order-1").body["count"] == 1
 
 
+def test_fast_clocks_free_no_records_while_the_other_members_restart(network):
+    network.config = replace(network.config, idempotency_window=3600)
+    seeds = [f"h{number}:1" for number in range(1, 6)]
+    node, *_ = [network.start(address, seeds) for address in seeds]
+    network.run(5)
+    node.request("POST /increment/a", key="order-1")
+    network.clock_errors = {"h1:1": 86_400, "h2:1": 86_400}
+    for address in seeds[2:]:
+        network.shut_down(address)
+    network.run(30)
+    assert count_keys(network) == [1, 1]
+
+
 def test_records_expire_although_the_peers_are_always_a_little_ahead(network, trio):
     network.delay_s = 0.1
     trio[0].request("POST /increment/a", key="order-1")
