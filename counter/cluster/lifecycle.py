@@ -212,11 +212,11 @@ class Lifecycle:
         self.store.ownership.close(next(successors, None))
         vector = self.store.vector()
         if vector and not self._wait_for_peers_to_have(vector):
+            vectors = [peer.vector for peer in self.peers.known() if not peer.is_stopping] or [{}]
+            lag = min(estimate_lag(each, behind=vector) for each in vectors)
+            log.warning("stopping before the peers have confirmed all counts: increments=%d", lag)
             if self.config.data:
                 return  # without leaving, so that the peers wait for our file to come back
-            vectors = [peer.vector for peer in self.peers.known()] or [{}]
-            lost = min(estimate_lag(each, behind=vector) for each in vectors)
-            log.warning("stopping before the peers have confirmed all counts: increments=%d", lost)
         self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_have(self, vector: Vector) -> bool:
@@ -228,7 +228,7 @@ class Lifecycle:
             caught_up = [peer for peer in peers if covers(peer.vector, vector)]
             if staying := [peer for peer in peers if not peer.is_stopping]:
                 has_a_copy = any(p in caught_up and p.was_alive_since(started_at) for p in staying)
-            else:  # another node may be about to start, and have no other source
+            else:  # only a file can keep the counts for a node that starts later
                 is_solo = not self.config.peers and not self.peers.members()
                 has_a_copy = is_solo or bool(self.config.data)
             return has_a_copy and all(peer in caught_up for peer in peers if peer.is_reachable)

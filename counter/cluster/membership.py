@@ -35,7 +35,7 @@ class Peer:
         heard_at: When it issued that entry, on our monotonic clock.
         state: Whether it is alive, as far as any node knows.
         has_responded: Whether it responded to our last heartbeat; None until one has ended.
-        first_response_at, last_response_at: It ran from before the one until after the other.
+        first_response_at, last_response_at: It was running between these monotonic times.
         has_joined: Whether it has caught up since it started.
         is_stopping: Whether it has begun to shut down, and so passes on no further writes.
         vector: The writes that it has acknowledged.
@@ -123,9 +123,9 @@ class PeerView:
         return [peer for peer in self._peers.values() if peer.is_reachable]
 
     def voters(self) -> list[Peer]:
-        """Return the peers that were running at one moment, so that no machine is among them twice.
+        """Return the peers that have responded since the newest one first did.
 
-        A machine that crashes and returns at a new address is listed once for each process.
+        They all ran at that moment. So a machine that has restarted at a new address is there once.
         """
         moment = max((peer.first_response_at for peer in self._peers.values()), default=0)
         return [peer for peer in self.known() if peer.last_response_at >= moment]

@@ -27,7 +27,7 @@ from urllib.parse import parse_qsl, urlencode
 from counter.config import Config
 from counter.errors import ConfigError, Invalid, Reason, Rejected
 
-PROTOCOL = "4.0"
+PROTOCOL = "4.0"  # the same for all of 4.x, since nodes refuse any other
 SETTINGS, SIGNATURE = "counter-settings", "counter-signature"
 MIN_SECRET_BYTES = 16
 MAX_LINE_BYTES = 16 * 1024 * 1024  # enough for a page of the idempotency records of full batches

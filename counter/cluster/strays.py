@@ -23,9 +23,9 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
         if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
             others = [p for p in peers.known() + peers.restarting() if p.id != sync.sender.id]
             voters = [peer for peer in peers.voters() if peer.is_reachable]
-            having = sum(peer.id == sync.sender.id or row.is_in(peer.vector) for peer in voters)
+            votes = sum(peer.id == sync.sender.id or row.is_in(peer.vector) for peer in voters) or 1
             nodes = 1 + bool(own) + sum(bool(p.vector) or not p.is_reachable for p in others)
-            is_minority = having <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2
+            is_minority = votes <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2
             if is_minority and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
                 names = f"{slot.scope.prefix}*@{slot.scope.width}"
                 detail = f"a stray node has deleted windows of {names} that the cluster keeps"
@@ -33,7 +33,7 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
-    """Return the oldest window in a scope that any node keeps, by the slowest clock."""
+    """Return the oldest window in a scope that at least one node keeps, by the slowest clock."""
     members, width = peers.known() + peers.restarting(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
     keeps = longest_keeps(frozenset(map(tuple, rules)), width)

@@ -85,14 +85,14 @@ class Upkeep:
         """Free the windows that have expired for every member. If full, free expired keys too."""
         members = self.peers.known() + self.peers.restarting()
         votes = self._read_clocks(self.peers.voters())
-        # Crashed peers can distort one median, and those that are cut off the other.
+        # known() may list a machine twice, and voters() may omit one, so take the earlier median.
         now = min(median_low(self._read_clocks(self.peers.known())), median_low(votes))
 
         self.store.collector.distrust_times_after(now + MAX_SKEW_S)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        # Most clocks are right. So if the voters outnumber the unknown ones, we know a right one.
+        # Most clocks are right, so with more votes than unknown clocks, we know a right clock.
         unknown_clocks = sum(peer.clock_origin is None for peer in members)
         may_decide = len(votes) > unknown_clocks and not self.peers.own.silent_seeds
         # With 0, we free only what the cutoffs of other nodes allow.
@@ -127,6 +127,6 @@ class Upkeep:
         return not late and is_same_membership and all(covers(p.vector, vector) for p in after)
 
     def _read_clocks(self, peers: list[Peer]) -> list[float]:
-        """Return our guarded time, and the times of those of some peers that have told us."""
+        """Return our guarded time, and each of these peers' times that we know."""
         own = self.clock.read(self.peers.read_clocks(self.peers.known()))
         return [own, *self.peers.read_clocks(peers)]

@@ -498,12 +498,16 @@ def test_a_member_that_restarts_next_to_a_stray_keeps_its_windows(network, stray
     assert read_first_minute(member) == 7
 
 
-def test_a_single_node_can_grow_into_a_cluster_with_a_longer_keep(network):
+@pytest.mark.parametrize("network", range(1, 5), indirect=True)
+def test_a_single_node_can_grow_into_a_cluster_with_a_longer_keep(network, caplog):
     network.start("h1:1").increment("visits@1m", 7)
     network.run(2 * 60 + FREED_WITHIN_S)
-    nodes = [network.start(address, ["h1:1"], keep=LONG_KEEP) for address in ("h2:1", "h3:1")]
+    nodes = [network.start("h2:1", ["h1:1"], keep=LONG_KEEP)]
     network.wait_until(network.is_healthy)
-    assert [read_first_minute(node) for node in nodes] == ["window-expired"] * 2
+    assert "stray" not in caplog.text
+    nodes += [network.start(address, ["h1:1"], keep=LONG_KEEP) for address in ("h3:1", "h4:1")]
+    network.wait_until(network.is_healthy)
+    assert [read_first_minute(node) for node in nodes] == ["window-expired"] * 3
 
 
 def test_a_node_that_ran_alone_with_the_same_keep_is_no_stray(network, disks, trio):
