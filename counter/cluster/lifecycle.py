@@ -211,13 +211,13 @@ class Lifecycle:
         successors = (peer.id for peer in self.peers.reachable() if peer.has_joined)
         self.store.ownership.close(next(successors, None))
         vector = self.store.vector()
-        if vector and not self._wait_for_peers_to_have(vector):
-            vectors = [peer.vector for peer in self.peers.known() if not peer.is_stopping] or [{}]
-            lag = min(estimate_lag(each, behind=vector) for each in vectors)
+        is_confirmed = not vector or self._wait_for_peers_to_have(vector)
+        staying = [peer.vector for peer in self.peers.known() if not peer.is_stopping]
+        if not is_confirmed:
+            lag = min(estimate_lag(each, behind=vector) for each in staying or [{}])
             log.warning("stopping before the peers have confirmed all counts: increments=%d", lag)
-            if self.config.data:
-                return  # without leaving, so that the peers wait for our file to come back
-        self.gossip.leave(LEAVE_TIMEOUT_S)
+        if (is_confirmed and staying) or not self.config.data:  # or else peers must await our file
+            self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_have(self, vector: Vector) -> bool:
         started_at = self.clock.monotonic()
