@@ -11,7 +11,6 @@ from counter.crdt.table import Vector
 from counter.errors import PeerError, PeerRefused
 from counter.process.system import Clock
 
-MAX_SKEW_S = 30.0  # clocks that differ by less than this agree
 RESTART_S = 3600.0  # a member that has left less long ago may only be restarting
 NO_RESPONSE = PeerError("no response")
 

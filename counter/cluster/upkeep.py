@@ -15,10 +15,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from statistics import median_low
 
-from counter.cluster.membership import MAX_SKEW_S, Peer, PeerView
+from counter.cluster.membership import Peer, PeerView
 from counter.config import Config
 from counter.crdt.table import Vector, covers
 from counter.model.names import parse_name
+from counter.model.windows import MAX_SKEW_S
 from counter.process.system import Clock
 from counter.store.store import Store
 
@@ -84,11 +85,11 @@ class Upkeep:
     def expire(self) -> None:
         """Free the windows that have expired for every member. If full, free expired keys too."""
         members = self.peers.known() + self.peers.restarting()
-        votes = self._read_clocks(self.peers.voters())
-        # known() may list a machine twice, and voters() may omit one, so take the earlier median.
-        now = min(median_low(self._read_clocks(self.peers.known())), median_low(votes))
+        clocks, votes = self._read_clocks(members), self._read_clocks(self.peers.voters())
+        # A machine may be a member twice, or lack a vote, so take the earlier median.
+        now = min(median_low(clocks), median_low(votes))
 
-        self.store.collector.distrust_times_after(now + MAX_SKEW_S)
+        self.store.collector.set_cluster_time(now)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
@@ -96,7 +97,7 @@ class Upkeep:
         unknown_clocks = sum(peer.clock_origin is None for peer in members)
         may_decide = len(votes) > unknown_clocks and not self.peers.own.silent_seeds
         # With 0, we free only what the cutoffs of other nodes allow.
-        earliest = min(self._read_clocks(members)) - EXPIRY_GRACE_S if may_decide else 0
+        earliest = min(clocks) - EXPIRY_GRACE_S if may_decide else 0
         rules = [self.config.keep, *(peer.member.keep for peer in members)]
         policies = frozenset(map(tuple, rules))
         self.store.collector.expire_windows(policies, earliest, now, is_solo=not members)

@@ -26,6 +26,7 @@ EPOCH = date(1970, 1, 1)
 FIRST_MONDAY = date(1969, 12, 29)
 MAX_TIME = 10**11  # about the year 5000
 MAX_AHEAD_S = 60  # how far a client's clock may be ahead of ours
+MAX_SKEW_S = 30.0  # nodes' clocks that differ by less than this agree
 
 MAX_KEEP = 4000
 MAX_KEEP_RULES = 100  # of one node; every heartbeat has the rules of all

@@ -103,6 +103,24 @@ def test_fast_clocks_free_no_records_while_the_other_members_restart(network):
     assert count_keys(network) == [1, 1]
 
 
+def test_a_new_node_whose_clock_is_a_little_slow_rejects_a_request_that_has_expired(network):
+    network.config = replace(network.config, max_idempotency_keys=1)
+    first, _ = (network.start(address, ["h1:1"]) for address in ("h1:1", "h2:1"))
+    request, replies = ("POST /increment", None, "order-1", network.true_time()), []
+
+    def send(node):
+        network.spawn(node, lambda: replies.append(node.handle(*request)))
+
+    send(first)
+    network.run(TTL_S + 8)
+    network.clock_errors["h3:1"] = -25
+    node = network.start("h3:1", ["h1:1"])
+    network.run(6)
+    send(node)
+    network.run(1)
+    assert [reply.status for reply in replies] == [200, 400]
+
+
 def test_records_expire_although_the_peers_are_always_a_little_ahead(network, trio):
     network.delay_s = 0.1
     trio[0].request("POST /increment/a", key="order-1")

@@ -88,7 +88,7 @@ def test_deleted_counters_make_room_at_once():
 
 def test_full_table_rejects_keys_until_old_ones_expire():
     store = new_store(max_idempotency_keys=3)
-    store.collector.distrust_times_after(NOW + HOUR)
+    store.collector.set_cluster_time(NOW + HOUR)
     assert fill_with_keys(store) == 3
     with rejected(Reason.KEYS_FULL):
         add(store, "a", now=NOW + HOUR - 1, key=new_key())
@@ -111,7 +111,7 @@ def test_each_tenant_leaves_half_of_the_free_room_to_the_others():
 def test_a_tenant_gets_the_room_of_its_expired_keys_although_the_node_is_not_full():
     """They would otherwise be kept for as long as a peer is dead."""
     store = new_store(max_idempotency_keys=6)
-    store.collector.distrust_times_after(NOW)
+    store.collector.set_cluster_time(NOW)
     for _ in range(3):
         add(store, "a", now=NOW - 2 * HOUR, key=new_key("tenant"))
     assert fill_with_keys(store, "tenant") == 3
