@@ -94,10 +94,10 @@ class Lifecycle:
         """
         seed_errors = self.seeds.silent().values()  # first, since a seed that responds is a peer
         peers = self.peers.known()
-        if self.peers.has_full_copy:  # but another peer may have a spare replica for us
+        if self.peers.has_full_copy:  # but another peer may have a spare replica, or another time
             others = [p for p in self.peers.active() if p.has_responded is not False]
-            is_done = self.uptime_s > SPARE_WAIT_S or all(peer.has_synced for peer in others)
-            return None if is_done else CATCHING_UP
+            have_met_all = all(peer.has_synced and peer.has_responded for peer in others)
+            return None if have_met_all or self.uptime_s > SPARE_WAIT_S else CATCHING_UP
         complete = [peer for peer in peers if peer.has_joined and not peer.member.silent_seeds]
         # A peer that is itself still joining may have counts too, from its data file.
         sources = complete + [peer for peer in peers if not peer.has_synced]
