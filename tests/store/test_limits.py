@@ -148,3 +148,12 @@ def test_deleting_names_that_do_not_exist_cannot_overfill_a_node(monkeypatch):
     for number in range(100):
         delete(store, f"job/{number}")
     assert store.usage().windows <= 110
+
+
+def test_a_retry_is_rejected_if_its_record_was_freed_while_it_waited_for_the_lock():
+    store, key = new_store(max_idempotency_keys=1), Key("first", "request", 60, sent_at=NOW)
+    add(store, "a", key=key)
+    store.collector.set_cluster_time(NOW + 58)
+    add(store, "a", now=NOW + 60, key=Key("second", "request", ttl_s=1))
+    with rejected(Reason.KEY_TOO_OLD):
+        add(store, "a", now=NOW + 59.99, key=key)
