@@ -93,11 +93,11 @@ class Lifecycle:
         none of these, so the cluster may be new         for one round of other nodes' seeds
         """
         seed_errors = self.seeds.silent().values()  # first, since a seed that responds is a peer
-        peers = self.peers.known()
+        peers, waited_s = self.peers.known(), self.clock.monotonic() - self._waiting_since
         if self.peers.has_full_copy:  # but another peer may have a spare replica, or another time
             others = [p for p in self.peers.active() if p.has_responded is not False]
             have_met_all = all(peer.has_synced and peer.has_responded for peer in others)
-            return None if have_met_all or self.uptime_s > SPARE_WAIT_S else CATCHING_UP
+            return None if have_met_all or waited_s > SPARE_WAIT_S else CATCHING_UP
         complete = [peer for peer in peers if peer.has_joined and not peer.member.silent_seeds]
         # A peer that is itself still joining may have counts too, from its data file.
         sources = complete + [peer for peer in peers if not peer.has_synced]
@@ -108,7 +108,7 @@ class Lifecycle:
             return "a seed refuses it"
         awaited = [peer for peer in peers if peer.member.silent_seeds or not peer.has_synced]
         if seed_errors or awaited:
-            has_timed_out = self.clock.monotonic() >= self._waiting_since + self.config.join_timeout
+            has_timed_out = waited_s >= self.config.join_timeout
             return None if has_timed_out else "a seed or a former peer has not responded"
         could_still_be_found = self.uptime_s < self.config.seed_interval + HEARTBEAT_TRAVEL_S
         return "it is waiting to see if it is another node's seed" if could_still_be_found else None
