@@ -155,5 +155,16 @@ def test_a_retry_is_rejected_if_its_record_was_freed_while_it_waited_for_the_loc
     add(store, "a", key=key)
     store.collector.set_cluster_time(NOW + 58)
     add(store, "a", now=NOW + 60, key=Key("second", "request", ttl_s=1))
+    store.collector.set_cluster_time(NOW + 59)
     with rejected(Reason.KEY_TOO_OLD):
         add(store, "a", now=NOW + 59.99, key=key)
+
+
+def test_a_fast_clock_frees_no_record_that_is_far_from_expiring_by_the_others():
+    store = new_store(max_idempotency_keys=5)
+    for number in range(5):
+        add(store, "a", key=Key(f"early-{number}", "request", ttl_s=20 + 20 * number))
+    store.collector.set_cluster_time(NOW)
+    add(store, "a", now=NOW + HOUR, key=new_key())
+    with rejected(Reason.KEYS_FULL):
+        add(store, "a", now=NOW + HOUR, key=new_key())
