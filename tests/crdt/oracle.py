@@ -217,6 +217,7 @@ class Schedule:
     def expire(self, node, other):
         """Expire windows by this node's policy alone, as if it knew no other."""
         node.store.collector.expire_windows(frozenset([node.policy]), self.now, self.now)
+        node.store.collector.set_cluster_time(self.now)
         node.store.collector.expire_keys(self.now)
 
     def save(self, node, other):

@@ -46,6 +46,7 @@ def close_and_compare(path, store, file):
 
 
 def expire(store):
+    store.collector.set_cluster_time(AFTER_EXPIRY)
     store.collector.expire_keys(AFTER_EXPIRY)
     store.collector.expire_windows(frozenset([()]), AFTER_EXPIRY, AFTER_EXPIRY)
 

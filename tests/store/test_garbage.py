@@ -144,6 +144,7 @@ def test_a_key_that_was_used_again_outlives_its_first_record():
     store, key = new_store(), Key("key", "request", ttl_s=60)
     add(store, "a", key=key)
     add(store, "a", now=NOW + 100, key=key)
+    store.collector.set_cluster_time(NOW + 160)
     store.collector.expire_keys(before=NOW + 159)
     assert store.usage().idempotency_keys == 1
     store.collector.expire_keys(before=NOW + 160)

@@ -168,3 +168,12 @@ def test_a_fast_clock_frees_no_record_that_is_far_from_expiring_by_the_others():
     add(store, "a", now=NOW + HOUR, key=new_key())
     with rejected(Reason.KEYS_FULL):
         add(store, "a", now=NOW + HOUR, key=new_key())
+
+
+def test_no_record_is_freed_by_a_time_that_a_waiting_retry_is_not_judged_by():
+    """The process may have been frozen between the two calls of upkeep."""
+    store, key = new_store(), Key("key", "request", ttl_s=60, sent_at=NOW)
+    add(store, "a", key=key)
+    store.collector.set_cluster_time(NOW)
+    store.collector.expire_keys(before=NOW + 120)
+    assert add(store, "a", key=key).is_replay
