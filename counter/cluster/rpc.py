@@ -40,7 +40,6 @@ MAX_TEXT = 300  # characters in an address or a version
 ROWS_PER_PAGE = 200  # larger pages leave more memory behind in the threads that handle them
 MAX_PROBLEM_BYTES = 1024
 PROBLEM_DETAIL = re.compile(r'"detail": ?"([^"]*)"')
-BLOCK_BYTES = 64 * 1024
 MIN_MERGED_ROWS_PER_S = 1000  # a peer is silent while it merges, and gets time at this rate
 
 Id = Annotated[str, decoding.ID.fullmatch]  # of a node or a replica
@@ -194,7 +193,7 @@ class PeerClient:
                 proxies={},  # HTTP_PROXY is not meant for peers
                 stream=True,
             ) as response:
-                blocks = response.raw.stream(BLOCK_BYTES, decode_content=False)  # no gzip bombs
+                blocks = response.raw.stream(decode_content=False)  # no gzip bombs
                 return Message.decode(key.verify(RESPONSE, blocks))
         except (OSError, ValueError, urllib3.exceptions.HTTPError, Rejected) as error:
             raise _explain(error) from None

@@ -815,3 +815,26 @@ def test_a_restart_does_not_take_the_vote_from_right_clocks_that_are_cut_off(net
     network.start("h3:1", seeds)
     network.run(60)
     assert node.store.usage().idempotency_keys == 1
+
+
+@pytest.mark.parametrize("path", ["/count/visits@1m", "/counts", "/sum"])
+def test_a_deleted_window_is_an_error_even_if_the_clock_has_gone_back_to_it(network, path):
+    node = network.start("h1:1")
+    node.increment("visits@1m", 7)
+    network.run(300)
+    node.increment("visits@1m")
+    network.clock_errors["h1:1"] = -300
+    assert node.request(f"GET {path}").body.get("type") == "/problems/window-expired"
+
+
+def test_a_window_that_is_deleted_in_the_middle_of_a_read_is_an_error(network, monkeypatch):
+    node = network.start("h1:1")
+    node.increment("visits@1m", 7)
+    count = node.store.count
+
+    def count_after_a_pause(*arguments):
+        network.sleep(2 * 60 + FREED_WITHIN_S)
+        return count(*arguments)
+
+    monkeypatch.setattr(node.store, "count", count_after_a_pause)
+    assert node.request("GET /count/visits@1m").status == 400
