@@ -2,7 +2,6 @@
 
 import json
 import logging
-import math
 import re
 from datetime import datetime, timezone
 
@@ -52,7 +51,7 @@ class Throttle:
         self._logger = logger
         self._clock = clock
         self._logged: set[str] = set()
-        self._forget_at = -math.inf
+        self._forget_at = clock.monotonic()
 
     def warn(self, message: str, topic: str, *arguments: object) -> None:
         """Log a warning, unless there has been one with the same first argument lately."""

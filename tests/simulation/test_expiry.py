@@ -827,6 +827,14 @@ def test_a_deleted_window_is_an_error_even_if_the_clock_has_gone_back_to_it(netw
     assert node.request(f"GET {path}").body.get("type") == "/problems/window-expired"
 
 
+def test_a_sum_is_an_error_if_the_clock_has_gone_back_to_a_counter_that_is_gone(network):
+    node = network.start("h1:1", keep=["@1m=1", "v/kept@1m=60"])
+    node.increment_many({"v/kept@1m": 1, "v/gone@1m": 7})
+    network.run(300)
+    network.clock_errors["h1:1"] = -300
+    assert node.request("GET /sum?prefix=v/").status == 400
+
+
 def test_a_window_that_is_deleted_in_the_middle_of_a_read_is_an_error(network, monkeypatch):
     node = network.start("h1:1")
     node.increment("visits@1m", 7)
