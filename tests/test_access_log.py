@@ -13,7 +13,6 @@ from tests.helpers import PROGRAM, run_program, wait_until
 
 EXAMPLES = PROGRAM.parent / "examples"
 LOADER = runpy.run_path(str(EXAMPLES / "access_log.py"))
-TODAY = datetime.now(timezone.utc).date()
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
 
 PATHS = {
@@ -82,7 +81,7 @@ def log_line(path="/about", referrer="", agent=PERSON, *, days_ago=3, time="10:0
 
 
 def day(days_ago):
-    return TODAY - timedelta(days=days_ago)
+    return datetime.now(timezone.utc).date() - timedelta(days=days_ago)
 
 
 def find_names(line):
