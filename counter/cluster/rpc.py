@@ -47,7 +47,7 @@ Text = Annotated[str, lambda text: len(text) <= MAX_TEXT]
 Address = Annotated[str, lambda text: not text or (len(text) <= MAX_TEXT and split_address(text))]
 Keep = Annotated[Sequence[Annotated[str, Rule.parse]], lambda rules: len(rules) <= MAX_KEEP_RULES]
 
-_to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False, default=list).encode
+to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False, default=list).encode
 
 
 class Member(NamedTuple):
@@ -96,9 +96,9 @@ class Message(NamedTuple):
         """Yield the lines of a request or a response."""
         rows = self.rows or []
         without_rows = self._replace(rows=[]) if rows else self
-        yield _to_json([without_rows, len(rows)]).encode()
+        yield to_json([without_rows, len(rows)]).encode()
         for start in range(0, len(rows), ROWS_PER_PAGE):
-            yield _to_json(rows[start : start + ROWS_PER_PAGE]).encode()
+            yield to_json(rows[start : start + ROWS_PER_PAGE]).encode()
 
     @staticmethod
     def decode(lines: Iterable[bytes]) -> "Message":

@@ -16,7 +16,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
-from counter.cluster.rpc import Member
+from counter.cluster.rpc import Member, to_json
 from counter.crdt.decoding import parse, parse_row
 from counter.crdt.slots import Slot
 from counter.crdt.table import Row, Vector
@@ -53,8 +53,6 @@ SAVE_ROWS = """
     FROM json_each(?)
 """
 DELETE_ROWS = "DELETE FROM rows WHERE slot IN (SELECT value FROM json_each(?))"
-
-_to_json = json.JSONEncoder(separators=(",", ":"), default=list).encode  # list() is for arrays
 
 
 class Meta(NamedTuple):
@@ -163,8 +161,8 @@ def save(db: sqlite3.Connection, meta: Meta, rows: list[Row], dropped: list[Slot
         if dropped is None:
             db.execute("DELETE FROM rows")
         else:
-            _execute_for_all(db, DELETE_ROWS, map(_to_json, dropped))
-        pairs = ((_to_json(r.slot), [r.version, r.seq, r.replica, r.value]) for r in rows)
+            _execute_for_all(db, DELETE_ROWS, map(to_json, dropped))
+        pairs = ((to_json(r.slot), [r.version, r.seq, r.replica, r.value]) for r in rows)
         _execute_for_all(db, SAVE_ROWS, (_to_columns(key, value) for key, value in pairs))
         db.execute(SAVE_META, _to_columns("meta", meta))
 
@@ -192,11 +190,11 @@ def back_up(path: str, destination: str) -> None:
 
 def _execute_for_all(db: sqlite3.Connection, statement: str, items: Iterator[object]) -> None:
     while chunk := list(islice(items, ROWS_PER_STATEMENT)):
-        db.execute(statement, [_to_json(chunk)])
+        db.execute(statement, [to_json(chunk)])
 
 
 def _to_columns(key: str, value: object) -> tuple[str, str, int]:
-    text = _to_json(value)  # rather than columns of integers, since a count may exceed 64 bits
+    text = to_json(value)  # rather than columns of integers, since a count may exceed 64 bits
     return key, text, zlib.crc32(f"{key}{text}".encode())
 
 
