@@ -14,4 +14,6 @@ def check() -> None:
         command = f"{sys.executable} -m pip install requests"
         if sys.prefix == sys.base_prefix and sys.platform != "win32":  # pip may not install there
             command = "python3 -m venv .venv && . .venv/bin/activate && pip install requests"
+        elif importlib.util.find_spec("pip") is None:  # an environment that uv has made
+            command = "uv pip install requests"
         sys.exit(f"requests is not installed; run: {command}")
