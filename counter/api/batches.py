@@ -38,9 +38,8 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
 
     now = writer.clock.time()
     entries, rejections = _parse_entries(writer, request, now, is_reset=is_reset)
-    if not is_lenient:
-        for rejection in rejections.values():
-            raise rejection
+    if rejections and not is_lenient:
+        raise rejections[min(rejections)]
     if "at" in request.query and not rejections:
         require_windows(entry.name for entry in entries.values())
     action = Action.RESET if is_reset else Action.INCREMENT

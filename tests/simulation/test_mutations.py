@@ -117,7 +117,7 @@ CAUGHT_BY_SCENARIOS = {
         resets.test_a_deletion_leaves_the_value_of_a_concurrent_reset,
     ),
     "a reset erases the last members of a shard": (
-        (Corrections.remainder, "[-remainder.values[-1] :]", "[: remainder.values[-1]]"),
+        (Corrections.remainder, "[-surviving:]", "[:surviving]"),
         resets.test_a_reset_leaves_the_members_that_it_has_not_seen,
     ),
     "a node adds to a closed shard": (
