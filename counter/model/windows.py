@@ -78,7 +78,7 @@ class Calendar:
     def _window_at(self, width: Width, time: float) -> int:
         if width.unit in ("s", "m", "h"):
             return int(time // (width.size * UNIT_SECONDS[width.unit]))
-        day = datetime.fromtimestamp(time, self.zone).date()
+        day = max(EPOCH, datetime.fromtimestamp(time, self.zone).date())  # no window is negative
         if width.unit == "d":
             return (day - EPOCH).days // width.size
         if width.unit == "w":
