@@ -93,14 +93,21 @@ class Upkeep:
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        # Most clocks are right, so with more votes than unknown clocks, we know a right clock.
-        unknown_clocks = sum(peer.clock_origin is None for peer in members)
-        may_decide = len(votes) > unknown_clocks and not self.peers.own.silent_seeds
         # With 0, we free only what the cutoffs of other nodes allow.
-        earliest = min(clocks) - EXPIRY_GRACE_S if may_decide else 0
+        earliest = min(clocks) - EXPIRY_GRACE_S if self._may_decide(members, len(votes)) else 0
         rules = [self.config.keep, *(peer.member.keep for peer in members)]
         policies = frozenset(map(tuple, rules))
-        self.store.collector.expire_windows(policies, earliest, now, is_solo=not members)
+        is_solo = not any(peer.first_response_at for peer in members)
+        self.store.collector.expire_windows(policies, earliest, now, is_solo)
+
+    def _may_decide(self, members: list[Peer], votes: int) -> bool:
+        """Return whether this node knows enough clocks and policies to write a cutoff."""
+        is_minority = len(self.peers.dead()) > len(self.peers.active()) + 1
+        if is_minority and self.store.usage().windows < self.config.max_windows / 2:
+            return False  # the majority may have raised --keep, and we have room to wait
+        # Most clocks are right, so with more votes than unknown clocks, we know a right clock.
+        unknown_clocks = sum(peer.clock_origin is None for peer in members)
+        return votes > unknown_clocks and not self.peers.own.silent_seeds
 
     def collect_garbage(self) -> None:
         """Free expired idempotency records and deleted counters.

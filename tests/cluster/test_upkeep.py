@@ -186,6 +186,16 @@ def test_expiry_needs_the_clocks_of_a_majority(heard, is_freed):
     assert scene.is_old_window_freed() == is_freed
 
 
+@pytest.mark.parametrize("max_windows, is_freed", [(100, False), (2, True)])
+def test_a_minority_expires_windows_only_when_it_is_half_full(max_windows, is_freed):
+    scene = Scene(max_windows=max_windows)
+    for _ in range(2):
+        scene.add_peer()
+    scene.clock.now += 10
+    scene.peers.drop_silent_peers()
+    assert scene.is_old_window_freed() == is_freed
+
+
 @pytest.mark.parametrize("limit, remaining", [(1, 0), (100, 1)], ids=["full", "not full"])
 def test_only_a_node_full_of_keys_frees_them_without_a_grace_period(limit, remaining):
     scene = Scene(max_idempotency_keys=limit)

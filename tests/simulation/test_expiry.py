@@ -846,3 +846,32 @@ def test_a_window_that_is_deleted_in_the_middle_of_a_read_is_an_error(network, m
 
     monkeypatch.setattr(node.store, "count", count_after_a_pause)
     assert node.request("GET /count/visits@1m").status == 400
+
+
+def test_keep_can_be_raised_while_a_member_is_cut_off(network, disks, trio):
+    trio[2].increment("visits@1m", 7)
+    network.run(3)
+    network.partition(["h3:1"])
+    for node in trio[:2]:
+        network.wait_until(restart(network, node, ["h1:1", "h2:1"], keep=LONG_KEEP).has_joined, 60)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.heal()
+    network.wait_until(network.is_healthy, timeout_s=60)
+    raised = [node for node in network.alive() if node is not trio[2]]
+    assert [read_first_minute(node) for node in raised] == [7, 7]
+
+
+def test_a_stray_does_not_take_its_own_old_heartbeat_for_consent(network, disks):
+    member = network.start("h1:1", keep=LONG_KEEP)
+    stray = network.start("s1:1")
+    for node in member, stray:
+        node.increment("visits@1m", 7)
+    network.run(3)
+    heartbeat = stray.replicator.new_message()
+    network.kill("s1:1")
+    stray = network.start("s2:1", file=stray.release_file())
+    network.spawn(stray, lambda: stray.handle_peer(rpc.HEARTBEAT, heartbeat))
+    network.run(2 * 60 + FREED_WITHIN_S)
+    restart(network, stray, ["h1:1"])
+    network.run(FREED_WITHIN_S)
+    assert read_first_minute(member) == 7
