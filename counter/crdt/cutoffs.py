@@ -44,11 +44,12 @@ class Cutoffs:
                 firsts[width] = max(firsts.get(width, 0), window)
         return firsts
 
-    def advance(self, new: Cutoff, first_window: int) -> None:
-        """Replace the cutoffs of a scope with a later one, before its windows are deleted."""
-        for old in [cutoff for cutoff in self._first_windows if cutoff.scope == new.scope]:
-            self._table.remove(new.author, old)
-        self._table.write(new.author, new, first_window)
+    def drop_superseded(self) -> None:
+        """Keep only the latest cutoff of each scope. Every node does, so this needs no tombstone."""
+        in_order = sorted(self._first_windows, key=lambda each: (self._first_windows[each], each))
+        latest = {cutoff.scope: cutoff for cutoff in in_order}
+        for cutoff in set(in_order) - set(latest.values()):
+            self._table.drop(cutoff)
 
     def on_change(self, cutoff: Cutoff, window: int | None) -> None:
         """Take note of a cutoff's new value. None means that it has been removed."""

@@ -875,3 +875,16 @@ def test_a_stray_does_not_take_its_own_old_heartbeat_for_consent(network, disks)
     restart(network, stray, ["h1:1"])
     network.run(FREED_WITHIN_S)
     assert read_first_minute(member) == 7
+
+
+def test_expiry_leaves_no_tombstones_and_only_the_latest_cutoff(network, trio):
+    """Each purged tombstone makes every node rewrite its data file."""
+    for node in 2 * trio:
+        node.increment("visits@1m")
+        network.partition([node.address])  # so that each writes a cutoff of its own
+        network.run(60)
+        network.heal()
+        network.run(20)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    assert [node.store.delta({}).purged for node in trio] == [{}, {}, {}]
+    assert count_rows(network) == [1, 1, 1]

@@ -57,7 +57,7 @@ CAUGHT_BY_SCHEDULES = {
         (0, "a wrong count"),
     ),
     "table 7: expiry leaves no cutoff": (
-        (GarbageCollector._expire, "self._cutoffs.advance(", "0 and self._cutoffs.advance("),
+        (GarbageCollector._expire, "self._table.write(", "0 and self._table.write("),
         (1, "a wrong count"),
     ),
     "cluster 1: a node expires windows by its own policy": (
