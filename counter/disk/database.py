@@ -102,15 +102,16 @@ def _check_header(path: str) -> None:
 
 def claim(path: str) -> sqlite3.Connection:
     """Check or create a data file, and keep other nodes away until the result is closed."""
-    if os.path.exists(path) and not os.path.isfile(path):
+    if not os.path.basename(path) or (os.path.exists(path) and not os.path.isfile(path)):
         raise DataFileError(f"{path} is not a file; give --data a name such as data/counts.db")
-    if os.path.exists(path) and os.path.getsize(path) > 0:
+    is_new = not os.path.exists(path) or os.path.getsize(path) == 0
+    if not is_new:
         _check_header(path)
-    else:
+    lock_path = Path(f"{os.path.realpath(path)}-lock")
+    lock_path.touch(PRIVATE)  # first, since its longer name is the one that may not fit
+    if is_new:
         Path(path).touch(PRIVATE)
         os.chmod(path, PRIVATE)  # in case it existed; SQLite gives its log the same mode
-    lock_path = Path(f"{os.path.realpath(path)}-lock")
-    lock_path.touch(PRIVATE)
     lock = sqlite3.connect(lock_path, timeout=0, check_same_thread=False)
     try:  # SQLite knows how to lock a file on every platform
         return lock.executescript("PRAGMA journal_mode = OFF; BEGIN EXCLUSIVE").connection
@@ -122,7 +123,7 @@ def claim(path: str) -> sqlite3.Connection:
 @contextmanager
 def connect(path: str, locking_mode: str = "NORMAL") -> Iterator[sqlite3.Connection]:
     """Open a file for the duration of a block."""
-    with closing(sqlite3.connect(path, timeout=1, check_same_thread=False)) as db:
+    with closing(sqlite3.connect(os.path.abspath(path), timeout=1, check_same_thread=False)) as db:
         db.executescript(f"PRAGMA locking_mode = {locking_mode}; {SETTINGS}")
         yield db
 

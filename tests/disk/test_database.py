@@ -156,10 +156,11 @@ def test_file_with_a_flipped_bit_is_refused_or_loaded_correctly(path, trials):
     assert refused > trials / 10
 
 
-@pytest.mark.parametrize(("name", "message"), [(".", "not a file"), ("no/data", "check the path")])
-def test_impossible_path_is_refused(tmp_path, name, message):
-    with pytest.raises(DataFileError, match=message):
-        load(tmp_path / name)
+@pytest.mark.parametrize("name", [".", "data/", "no/data", "x" * 252], ids=lambda name: name[:9])
+def test_impossible_path_is_refused_and_leaves_no_file(tmp_path, name):
+    with pytest.raises(DataFileError, match=r"not a file|check the path"):
+        load(f"{tmp_path}/{name}")
+    assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize("name", ["data", "link"])
