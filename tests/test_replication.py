@@ -114,6 +114,16 @@ def test_failed_syncs_are_all_counted_but_logged_only_now_and_then(caplog):
     assert caplog.text.count("sync failed") == 2
 
 
+def test_a_node_that_has_left_does_not_warn_that_its_syncs_are_refused(caplog):
+    def post(*_arguments):
+        node.peers.raise_beat(has_left=True)
+        raise PeerError("the sender has left the cluster")
+
+    node = new_idle_node(post)
+    node.replicator.sync(PEER.id)
+    assert "sync failed" not in caplog.text
+
+
 def test_a_write_waits_for_no_more_peers_than_it_needs(monkeypatch):
     node = new_idle_node()
     earlier = add(node.store, "a").id

@@ -208,7 +208,7 @@ class Lifecycle:
     def drain(self) -> None:
         """Stop counting, get everything to the peers, and leave the cluster."""
         self.is_stopping = True
-        successors = (peer.id for peer in self.peers.reachable() if peer.has_joined)
+        successors = (p.id for p in self.peers.reachable() if p.has_joined and not p.is_stopping)
         self.store.ownership.close(next(successors, None))
         vector = self.store.vector()
         is_confirmed = not vector or self._wait_for_peers_to_have(vector)
