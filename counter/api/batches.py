@@ -57,7 +57,8 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
                 monitor.record_rejection(rejection)
         numbered = zip(numbers, write.entries, strict=True)
         write.entries = [entry for number, entry in numbered if number not in rejections]
-        fields["rejected"] = _describe(rejections)
+        in_order = sorted(rejections.items())
+        fields["rejected"] = [{"entry": n, **describe_problem(error)} for n, error in in_order]
     if is_dry_run:
         writer.store.check(write)
         return json_response(fields)
@@ -66,7 +67,7 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     names = [entry.name.text for entry in write.entries]
     counts = dict(zip(names, result.counts, strict=True))
     fields |= {"counts": counts, **describe_accuracy(counts.items())}
-    return render_result(encode_json(fields)[1:-1], result)  # without the braces
+    return render_result(fields, result)
 
 
 def _parse_entries(
@@ -130,8 +131,3 @@ def _require_whole_window(entry: Entry, at: Span, calendar: Calendar) -> None:
     if width is not PLAIN and calendar.start_of(width, entry.window) != at.first:
         start = calendar.label(width, entry.window)
         raise Invalid(f"to set a window, give the time at which it starts: {start}")
-
-
-def _describe(rejections: dict[int, Rejected]) -> list[dict[str, object]]:
-    numbers = sorted(rejections)
-    return [{"entry": number, **describe_problem(rejections[number])} for number in numbers]
