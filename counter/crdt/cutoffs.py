@@ -45,7 +45,7 @@ class Cutoffs:
         return firsts
 
     def drop_superseded(self) -> None:
-        """Keep only the latest cutoff of each scope. Every node does, so this needs no tombstone."""
+        """Keep only the latest cutoff of each scope. All nodes do, so it takes no tombstone."""
         in_order = sorted(self._first_windows, key=lambda each: (self._first_windows[each], each))
         latest = {cutoff.scope: cutoff for cutoff in in_order}
         for cutoff in set(in_order) - set(latest.values()):
