@@ -171,8 +171,10 @@ class Seeds:
         """Record a response from any address, or a failure unless it has responded before."""
         with self._lock:
             for outcomes in self._outcomes.values():
-                is_refused = isinstance(outcomes.get(address), PeerRefused)  # until it responds
-                if outcomes.get(address) and not (is_refused and type(error) is PeerError):
+                old = outcomes.get(address)
+                # Only a response ends a refusal, or a timeout would hide a wrong secret.
+                hides_refusal = isinstance(old, PeerRefused) and type(error) is PeerError
+                if old is not None and not hides_refusal:
                     outcomes[address] = error
 
     def silent(self) -> dict[str, Exception]:

@@ -9,9 +9,9 @@ its cutoff already, and so the others accept it too. Empty nodes do not count ei
 """
 
 from counter.cluster.membership import PeerView
-from counter.cluster.rpc import Message
+from counter.cluster.rpc import Member, Message
 from counter.crdt.slots import Cutoff
-from counter.crdt.table import Vector
+from counter.crdt.table import Row, Vector
 from counter.errors import Reason, Rejected
 from counter.model.names import parse_width
 from counter.model.windows import Calendar, Scope, longest_keeps
@@ -20,16 +20,24 @@ from counter.model.windows import Calendar, Scope, longest_keeps
 def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: float) -> None:
     """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
     for row in sync.rows or ():
-        if isinstance(slot := row.slot, Cutoff) and slot.is_solo and not row.is_in(own):
-            others = [p for p in peers.known() + peers.restarting() if p.id != sync.sender.id]
-            voters = [peer for peer in peers.voters() if peer.is_reachable]
-            votes = sum(peer.id == sync.sender.id or row.is_in(peer.vector) for peer in voters) or 1
-            nodes = 1 + bool(own) + sum(bool(p.vector) or not p.is_reachable for p in others)
-            is_minority = votes <= (nodes + peers.own.silent_seeds + sync.sender.silent_seeds) / 2
-            if is_minority and (row.value or 0) > _first_kept(slot.scope, now, peers, calendar):
-                names = f"{slot.scope.prefix}*@{slot.scope.width}"
+        if isinstance(cutoff := row.slot, Cutoff) and cutoff.is_solo and not row.is_in(own):
+            deletes_too_much = (row.value or 0) > _first_kept(cutoff.scope, now, peers, calendar)
+            if deletes_too_much and not _is_held_by_majority(row, sync.sender, peers, own):
+                names = f"{cutoff.scope.prefix}*@{cutoff.scope.width}"
                 detail = f"a stray node has deleted windows of {names} that the cluster keeps"
                 raise Rejected(Reason.NOT_A_PEER, detail)
+
+
+def _is_held_by_majority(row: Row, sender: Member, peers: PeerView, own: Vector) -> bool:
+    """Return whether most nodes have a row. Any node that we cannot ask is taken to lack it."""
+    voters = [peer for peer in peers.voters() if peer.is_reachable]
+    holders = [peer for peer in voters if peer.id == sender.id or row.is_in(peer.vector)]
+    others = [peer for peer in peers.known() + peers.restarting() if peer.id != sender.id]
+    empty = [peer for peer in others if peer.is_reachable and not peer.vector]
+    sender_and_us = 2 if own else 1  # we do not count either if we are empty
+    unmet = peers.own.silent_seeds + sender.silent_seeds
+    nodes = sender_and_us + len(others) - len(empty) + unmet
+    return max(1, len(holders)) > nodes / 2  # the sender has it, even if it is not a voter
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:

@@ -125,7 +125,7 @@ CAUGHT_BY_SCENARIOS = {
         resets.test_resetting_each_window_in_turn_leaves_no_rows,
     ),
     "a stray node's cutoffs are accepted": (
-        (strays.check, "if is_minority", "if False"),
+        (strays.check, "if deletes_too_much", "if False"),
         partial(
             expiry.test_a_stray_node_cannot_make_the_others_hide_or_delete_windows, is_a_copy=False
         ),
