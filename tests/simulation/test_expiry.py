@@ -867,6 +867,7 @@ def test_a_stray_does_not_take_its_own_old_heartbeat_for_consent(network, disks)
     for node in member, stray:
         node.increment("visits@1m", 7)
     network.run(3)
+    stray.peers.raise_beat(address=stray.address)
     heartbeat = stray.app.replicator.new_message()
     network.kill("s1:1")
     stray = network.start("s2:1", file=stray.release_file())
