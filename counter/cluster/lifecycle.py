@@ -220,14 +220,15 @@ class Lifecycle:
             self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_have(self, vector: Vector) -> bool:
-        started_at = self.clock.monotonic()
+        began = self.clock.monotonic()
 
         def is_done() -> bool:
             """Return whether our counts are with every reachable peer, and with one that stays."""
             peers = self.peers.known()
             caught_up = [peer for peer in peers if covers(peer.vector, vector)]
             if staying := [peer for peer in peers if not peer.is_stopping]:
-                has_a_copy = any(p in caught_up and p.was_alive_since(started_at) for p in staying)
+                holders = [peer for peer in staying if peer in caught_up and peer.has_synced]
+                has_a_copy = any(peer.was_alive_since(began) for peer in holders)
             else:  # only a file can keep the counts for a node that starts later
                 is_solo = not self.config.peers and not self.peers.members()
                 has_a_copy = is_solo or bool(self.config.data)

@@ -40,7 +40,7 @@ class Peer:
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
         clock_origin: Its Unix time when our monotonic clock was 0; None until it has told us.
-        has_synced: Whether we have ever had everything that it had.
+        has_synced: Whether we have ever had everything that it had. That is never so for a stray.
         pulled_at: When our last successful sync with it began, on our monotonic clock.
     """
 

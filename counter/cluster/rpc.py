@@ -121,8 +121,7 @@ def _parse_rows(encoded_rows: Iterable[object], vector: Vector) -> Iterator[Row]
     """Yield the rows. Those of each replica must be in order, and within the sender's vector."""
     latest: Vector = {}
     for row in map(decoding.parse_row, encoded_rows):
-        is_in_order = row.seq > latest.get(row.replica, 0)
-        if not (is_in_order and row.is_in(vector)):
+        if row.is_in(latest) or not row.is_in(vector):
             raise ValueError(f"row {row.seq} of {row.replica!a} is out of place")
         latest[row.replica] = row.seq
         yield row

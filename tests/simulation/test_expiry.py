@@ -889,3 +889,35 @@ def test_expiry_leaves_no_tombstones_and_only_the_latest_cutoff(network, trio):
     network.run(2 * 60 + FREED_WITHIN_S)
     assert [node.store.delta({}).purged for node in trio] == [{}, {}, {}]
     assert count_rows(network) == [1, 1, 1]
+
+
+def test_a_stray_cannot_delete_windows_through_a_first_node_that_restarts_empty(network, stray):
+    network.kill("h1:1")
+    network.partition(["h2:1"])
+    network.start("h1:1", keep=LONG_KEEP)
+    restart(network, stray, ["h1:1"])
+    network.run(3)
+    network.heal()
+    network.run(FREED_WITHIN_S)
+    assert read_first_minute(network.nodes["h2:1"]) == 7
+
+
+def test_a_stray_is_no_copy_of_a_write(network, stray, caplog):
+    member = network.start("h3:1", ["h1:1", "h2:1", stray.address], keep=LONG_KEEP)
+    network.run(15)
+    network.partition([member.address, stray.address])
+    network.run(15)
+    assert member.request("POST /increment/a?acks=2").status == 202
+    network.shut_down(member.address)
+    assert "stopping before the peers have confirmed" in caplog.text
+
+
+def test_keep_can_be_raised_by_replacing_the_nodes_around_a_founder(network):
+    network.start("h1:1").increment("visits@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    for address in "h2:1", "h3:1":
+        network.wait_until(network.start(address, ["h1:1"]).has_joined)
+    for number, node in enumerate(network.alive()):
+        network.shut_down(node.address)
+        seeds = [other.address for other in network.alive()]
+        network.wait_until(network.start(f"new{number}:1", seeds, keep=LONG_KEEP).has_joined)

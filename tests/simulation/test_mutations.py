@@ -73,7 +73,7 @@ CAUGHT_BY_SCHEDULES = {
         (0, "a third node raised a beat"),
     ),
     "any peer counts as an ack": (
-        (Replicator.wait_for_acks, "write_id.is_in(p.vector)", "True"),
+        (Replicator.wait_for_acks, "write_id.is_in(peer.vector)", "True"),
         (0, "fewer nodes have a write"),
     ),
     "a fresh read does not wait": (
