@@ -132,11 +132,11 @@ class PeerView:
     def restarting(self) -> list[Peer]:
         """Return the peers that have left within the hour, and whose address nobody has taken.
 
-        If no other peer remains, this includes those that left earlier.
+        If no peer is reachable, this includes those that left earlier.
         """
         taken = {self.own.address, *(peer.address for peer in self.known())}
         absent = [peer for peer in self._peers.values() if peer.address not in taken]
-        return [peer for peer in absent if self.silent_s(peer) < RESTART_S or not self.known()]
+        return [peer for peer in absent if self.silent_s(peer) < RESTART_S or not self.reachable()]
 
     def read_clocks(self, peers: list[Peer]) -> list[float]:
         """Return what some peers' clocks must show by now, for those that have ever told us."""

@@ -4,8 +4,8 @@
     2. S is pointed at a cluster that keeps 400 days.
     3. If the others merged that cutoff, they would delete 393 days. So they refuse all of S's rows.
 
-But S may instead have founded the cluster, before the retention was raised. So a node that has yet
-to catch up cannot tell, and sides with the majority. Empty nodes do not count either way.
+But S may instead have founded the cluster, before the retention was raised. Every node with counts
+then has its cutoff already. An empty node has nothing to lose, and sides with most of the others.
 """
 
 from counter.cluster.membership import PeerView
@@ -22,23 +22,20 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
     for row in sync.rows or ():
         if isinstance(cutoff := row.slot, Cutoff) and cutoff.is_solo and not row.is_in(own):
             deletes_too_much = (row.value or 0) > _first_kept(cutoff.scope, now, peers, calendar)
-            is_settled = bool(own) and peers.has_full_copy  # we would have a founder's cutoff
-            if deletes_too_much and (is_settled or not _has_majority(row, sync.sender, peers, own)):
+            if deletes_too_much and (own or not _has_majority(row, sync.sender, peers)):
                 names = f"{cutoff.scope.prefix}*@{cutoff.scope.width}"
                 detail = f"a stray node has deleted windows of {names} that the cluster keeps"
                 raise Rejected(Reason.NOT_A_PEER, detail)
 
 
-def _has_majority(row: Row, sender: Member, peers: PeerView, own: Vector) -> bool:
-    """Return whether most nodes have a row. Any node that we cannot ask is taken to lack it."""
-    voters = [peer for peer in peers.voters() if peer.is_reachable]
-    holders = [peer for peer in voters if peer.id == sender.id or row.is_in(peer.vector)]
+def _has_majority(row: Row, sender: Member, peers: PeerView) -> bool:
+    """Return whether most nodes with counts have a row. Those that we cannot ask may lack it."""
     others = [peer for peer in peers.known() if peer.id != sender.id]
+    holders = [peer for peer in others if peer.is_reachable and row.is_in(peer.vector)]
     empty = [peer for peer in others if peer.is_reachable and not peer.vector]
-    sender_and_us = 2 if own else 1  # we do not count either if we are empty
     unmet = peers.own.silent_seeds + sender.silent_seeds
-    nodes = sender_and_us + len(others) - len(empty) + unmet
-    return max(1, len(holders)) > nodes / 2  # the sender has it, even if it is not a voter
+    in_favor = 1 + len(holders)  # including the sender
+    return in_favor > len(others) - len(holders) - len(empty) + unmet
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:

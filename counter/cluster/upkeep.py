@@ -136,5 +136,5 @@ class Upkeep:
 
     def _read_clocks(self, peers: list[Peer]) -> list[float]:
         """Return our guarded time, and each of these peers' times that we know."""
-        own = self.clock.read(self.peers.read_clocks(self.peers.known()))
+        own = self.clock.read(self.peers.read_clocks(self.peers.voters()))
         return [own, *self.peers.read_clocks(peers)]

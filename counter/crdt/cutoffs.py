@@ -47,7 +47,8 @@ class Cutoffs:
     def drop_superseded(self) -> None:
         """Keep only the latest cutoff of each scope. All nodes do, so it takes no tombstone."""
         in_order = sorted(self._first_windows, key=lambda each: (self._first_windows[each], each))
-        latest = {cutoff.scope: cutoff for cutoff in in_order}
+        # The latest solo cutoff stays too, so that a stray cannot hide it by finding a peer.
+        latest = {(cutoff.scope, cutoff.is_solo): cutoff for cutoff in in_order}
         for cutoff in set(in_order) - set(latest.values()):
             self._table.drop(cutoff)
 

@@ -163,6 +163,24 @@ def test_the_policy_of_a_member_that_has_left_lapses_after_an_hour_unless_we_are
     assert scene.is_old_window_freed()
 
 
+def test_a_peer_that_never_responds_does_not_end_the_wait_for_one_that_has_left():
+    scene = Scene()
+    scene.add_peer(is_reachable=False)
+    left = scene.add_peer(keep=["@1s=4000"])
+    scene.peers.merge([left._replace(has_left=True, silent_s=RESTART_S)])
+    assert not scene.is_old_window_freed()
+
+
+def test_a_peer_that_never_responds_does_not_confirm_a_jump_of_the_clock():
+    """It may be this node's previous process, whose last heartbeat has arrived late."""
+    scene = Scene()
+    add(scene.store, "a@1d")
+    scene.clock.time = lambda: NOW + 2 * YEAR
+    scene.add_peer(is_reachable=False, clock_at=NOW + 2 * YEAR)
+    scene.upkeep.expire()
+    assert scene.store.usage().windows == 1
+
+
 def test_the_policy_of_a_member_that_has_left_lapses_when_another_has_its_address():
     scene = Scene()
     successor = scene.add_peer()

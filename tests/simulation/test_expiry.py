@@ -891,13 +891,18 @@ def test_expiry_leaves_no_tombstones_and_only_the_latest_cutoff(network, trio):
     assert count_rows(network) == [1, 1, 1]
 
 
-def test_a_stray_cannot_delete_windows_through_a_first_node_that_restarts_empty(network, stray):
+@pytest.mark.parametrize("member_restarts", [False, True])
+def test_a_stray_cannot_delete_windows_through_a_first_node_that_restarts_empty(
+    network, stray, member_restarts
+):
     network.kill("h1:1")
     network.partition(["h2:1"])
     network.start("h1:1", keep=LONG_KEEP)
     restart(network, stray, ["h1:1"])
     network.run(3)
     network.heal()
+    if member_restarts:
+        restart(network, network.nodes["h2:1"], ["h1:1"], keep=LONG_KEEP)
     network.run(FREED_WITHIN_S)
     assert read_first_minute(network.nodes["h2:1"]) == 7
 
@@ -921,3 +926,15 @@ def test_keep_can_be_raised_by_replacing_the_nodes_around_a_founder(network):
         network.shut_down(node.address)
         seeds = [other.address for other in network.alive()]
         network.wait_until(network.start(f"new{number}:1", seeds, keep=LONG_KEEP).has_joined)
+
+
+def test_a_stray_is_still_refused_after_it_has_found_a_peer(network, stray):
+    network.partition(["h3:1", stray.address])
+    network.start("h3:1", ["h1:1", "h2:1"])
+    stray = restart(network, stray, ["h3:1"])
+    network.run(20)
+    stray.increment("other@1m")
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.heal()
+    network.run(FREED_WITHIN_S)
+    assert read_first_minute(network.nodes["h1:1"]) == 7
