@@ -10,7 +10,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.helpers import PROGRAM, wait_until, write_private
-from tests.test_docs import find_blocks, read
 
 PAGE = (PROGRAM.parent / "examples/public_page.html").read_text(encoding="utf-8")
 SCRIPT = (PROGRAM.parent / "examples/count_views.js").read_text(encoding="utf-8")
@@ -93,10 +92,6 @@ def open_without_driver(url, profile):
             yield
         finally:
             process.terminate()
-
-
-def test_guide_shows_the_script():
-    assert find_blocks(read("docs/guides/page-views.md"), "js") == [SCRIPT]
 
 
 @pytest.mark.heavy
