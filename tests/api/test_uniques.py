@@ -1,4 +1,4 @@
-"""Unique counters over HTTP. tests/crdt/test_sketches.py has large sets and several nodes."""
+"""Unique counters over HTTP. tests/crdt/test_uniques.py has large sets and several nodes."""
 
 import itertools
 
