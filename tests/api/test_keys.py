@@ -210,3 +210,9 @@ def test_a_large_batch_takes_the_room_of_several_keys(start_node):
     amounts = {f"counter-{number}": 1 for number in range(1000)}
     node.post("/increments", json=amounts, headers={"Idempotency-Key": "batch"})
     assert 25 <= sum(send_with_key(node, f"single-{n}").ok for n in range(100)) <= 75
+
+
+def test_two_requests_that_share_48_bits_of_a_digest_are_told_apart(node):
+    headers = {"Idempotency-Key": "k"}
+    assert node.post("/increment/a?amount=227833018355471", headers=headers).ok
+    assert node.post("/increment/a?amount=201734119890789", headers=headers).status_code == 422
