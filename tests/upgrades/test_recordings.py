@@ -1,0 +1,66 @@
+"""Every 4.x must read what 4.0 wrote, and send what 4.0 can read. Never edit the recordings.
+
+They were made at noon on 15 December 2026, and have a row of every kind. The first line of
+sync-4.0.jsonl has the headers of a request, and the others are its body.
+"""
+
+import contextlib
+import json
+import sqlite3
+from pathlib import Path
+
+import pytest
+
+from counter.cluster.rpc import SYNC, Message
+from counter.cluster.signing import REQUEST, Signer
+from counter.config import Config
+from counter.crdt.table import Delta
+from tests.helpers import write_private
+
+FOLDER = Path(__file__).parent
+COUNTS = {"orders": 3, "stock": 100, "users@1d:unique": 2, "views@1d": 7, "visits": 6}
+
+pytestmark = pytest.mark.usefixtures("noon")
+
+
+@pytest.fixture
+def recorded_lines(tmp_path):
+    """The lines of the recorded request, once its signatures have been checked."""
+    headers, body = (FOLDER / "sync-4.0.jsonl").read_bytes().split(b"\n", 1)
+    signer = Signer(Config(secret_file=write_private(tmp_path / "secret", "0123456789abcdef")))
+    return list(signer.accept(SYNC, json.loads(headers)).verify(REQUEST, [body]))
+
+
+def assert_has_the_recorded_state(node):
+    assert node.get("/counts").json()["counts"] == COUNTS
+    assert node.get("/count/views@1d?last=2").json()["total"] == 9
+    retry = node.post("/increment/orders?amount=3", headers={"Idempotency-Key": "order-1"})
+    assert retry.headers["Idempotent-Replayed"] == "true"
+    assert node.post("/increment/users@1d:unique?member=alice").json()["count"] == 2
+
+
+def test_a_data_file_of_4_0_is_loaded(start_node, tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "data")) as db:
+        db.executescript((FOLDER / "data-4.0.sql").read_text(encoding="utf-8"))
+    node = start_node(data=str(tmp_path / "data"))
+    assert_has_the_recorded_state(node)
+    assert node.post("/increment?durable=true").json()["durable"]
+
+
+def test_a_message_of_4_0_is_merged(node, recorded_lines):
+    message = Message.decode(recorded_lines)
+    node.app.store.merge(Delta(message.vector, message.rows, message.purged))
+    assert_has_the_recorded_state(node)
+
+
+def begins_with(new, old):
+    """Return whether two JSON values are equal, apart from items added at the end of arrays."""
+    if isinstance(old, list):
+        return len(new) >= len(old) and all(map(begins_with, new, old))
+    return new == old
+
+
+def test_a_message_is_still_encoded_as_4_0_expects(recorded_lines):
+    head, *pages = Message.decode(recorded_lines).encode()
+    assert begins_with(json.loads(head), json.loads(recorded_lines[0]))
+    assert pages == recorded_lines[1:]
