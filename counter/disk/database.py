@@ -132,7 +132,8 @@ def read_meta(db: sqlite3.Connection) -> Meta | None:
     """Check a file's structure, and return its Meta, or None if it is still empty."""
     if db.execute("PRAGMA page_count").fetchone() == (0,):
         return None
-    if db.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
+    has_our_schema = all(sql in CREATE for (sql,) in db.execute("SELECT sql FROM sqlite_master"))
+    if not has_our_schema or db.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
         raise ValueError("malformed database")
     [columns] = db.execute(LOAD_META)  # which finds no row if the sum is wrong
     return cast(Meta, parse(Meta, _from_columns(*columns)))

@@ -107,6 +107,11 @@ def test_other_files_are_refused_and_left_untouched(path, content):
         ("PRAGMA user_version = 99", "later version"),
         ("PRAGMA application_id = 1", "not a data file"),
         ("DELETE FROM meta", "damaged"),
+        (
+            "PRAGMA writable_schema = ON;"
+            "UPDATE sqlite_master SET sql = replace(sql, 'total + new', 'total * new')",
+            "damaged",
+        ),
         ("UPDATE meta SET json = replace(json, 'UTC', 'GMT')", "damaged"),
         ("UPDATE rows SET json = replace(json, '[50]', '[51]')", "damaged"),
         ("UPDATE rows SET slot = replace(slot, 'counter-49', 'counter-94')", "damaged"),
