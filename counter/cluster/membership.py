@@ -122,9 +122,9 @@ class PeerView:
         return [peer for peer in self._peers.values() if peer.is_reachable]
 
     def voters(self) -> list[Peer]:
-        """Return the peers that have responded since the newest one first did.
+        """Return the peers whose votes count: one for each machine, however often it has restarted.
 
-        They all ran at that moment. So a machine that has restarted at a new address is there once.
+        They are those that have responded since the newest peer first did, and so ran together.
         """
         moment = max((peer.first_response_at for peer in self._peers.values()), default=0)
         return [peer for peer in self.known() if peer.last_response_at >= moment]

@@ -60,7 +60,7 @@ class Member(NamedTuple):
     has_left: bool = False
     silent_s: float = 0.0  # the age of this entry when it was sent
     keep: Keep = ()
-    silent_seeds: int = 0  # how many it has yet to reach, unless it has caught up without them
+    silent_seeds: int = 0  # how many it has yet to reach, unless it is in a majority without them
 
     def is_newer_than(self, other: "Member") -> bool:
         """Compare two entries of one member. At the same beat, having left is the newer fact."""

@@ -31,11 +31,10 @@ def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: 
 def _has_majority(row: Row, sender: Member, peers: PeerView) -> bool:
     """Return whether most nodes with counts have a row. Those that we cannot ask may lack it."""
     others = [peer for peer in peers.known() if peer.id != sender.id]
-    holders = [peer for peer in others if peer.is_reachable and row.is_in(peer.vector)]
-    empty = [peer for peer in others if peer.is_reachable and not peer.vector]
-    unmet = peers.own.silent_seeds + sender.silent_seeds
-    in_favor = 1 + len(holders)  # including the sender
-    return in_favor > len(others) - len(holders) - len(empty) + unmet
+    with_counts = [peer for peer in others if peer.vector or not peer.is_reachable]
+    holders = [peer for peer in with_counts if peer.is_reachable and row.is_in(peer.vector)]
+    against = len(with_counts) - len(holders) + peers.own.silent_seeds + sender.silent_seeds
+    return 1 + len(holders) > against  # the 1 is the sender
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:

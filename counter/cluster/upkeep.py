@@ -97,7 +97,7 @@ class Upkeep:
         earliest = min(clocks) - EXPIRY_GRACE_S if self._may_decide(members, len(votes)) else 0
         rules = [self.config.keep, *(peer.member.keep for peer in members)]
         policies = frozenset(map(tuple, rules))
-        is_solo = not any(peer.first_response_at for peer in members)
+        is_solo = not any(p.first_response_at and not p.member.silent_seeds for p in members)
         self.store.collector.expire_windows(policies, earliest, now, is_solo)
 
     def _may_decide(self, members: list[Peer], votes: int) -> bool:

@@ -938,3 +938,16 @@ def test_a_stray_is_still_refused_after_it_has_found_a_peer(network, stray):
     network.heal()
     network.run(FREED_WITHIN_S)
     assert read_first_minute(network.nodes["h1:1"]) == 7
+
+
+def test_a_cut_off_newcomer_gives_a_lone_node_no_consent(network):
+    seeds = ["h1:1", "h2:1", "h3:1"]
+    members = [network.start(address, seeds, keep=LONG_KEEP) for address in seeds]
+    members[0].increment("visits@1m", 7)
+    network.partition(["h8:1", "h9:1"])
+    network.start("h9:1").increment("other@1m")
+    network.start("h8:1", [*seeds, "h9:1"])
+    network.run(2 * 60 + FREED_WITHIN_S)
+    network.heal()
+    network.run(30)
+    assert [read_first_minute(node) for node in members] == [7, 7, 7]
