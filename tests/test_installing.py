@@ -65,6 +65,13 @@ def test_installed_command_runs_a_node_with_its_dashboard(checkout, start_proces
     assert "counter_server" not in usage
 
 
+def test_uv_installs_the_command_as_a_tool(checkout, tmp_path, monkeypatch):
+    monkeypatch.setenv("UV_TOOL_DIR", str(tmp_path / "tools"))
+    monkeypatch.setenv("UV_TOOL_BIN_DIR", str(tmp_path / "bin"))
+    run_program("uv", "tool", "install", "--python", sys.executable, ".")
+    assert __version__ in run_program(tmp_path / "bin/counter-server", "--version")
+
+
 @pytest.mark.parametrize("project", [".", "./client"])
 def test_packages_include_the_license_but_no_tests(checkout, project):
     run_program("uv", "build", "--python", sys.executable, project)

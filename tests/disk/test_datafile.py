@@ -106,6 +106,7 @@ def test_key_that_is_used_again_after_it_expired_stays_in_the_file(opened, path)
 # Erasing
 
 
+@pytest.mark.slow
 def test_deleted_names_leave_a_large_file_and_its_log_under_traffic(opened, path):
     store, file = opened
     for round_number in range(10):  # so that SQLite moves the rows between pages
