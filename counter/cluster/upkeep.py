@@ -84,6 +84,7 @@ class Upkeep:
 
     def expire(self) -> None:
         """Free the windows that have expired for every member. If full, free expired keys too."""
+        is_cut_off = self._is_cut_off()  # first, since a partition may heal at any moment
         members = self.peers.known() + self.peers.restarting()
         clocks, votes = self._read_clocks(members), self._read_clocks(self.peers.voters())
         # A machine may be a member twice, or lack a vote, so take the earlier median.
@@ -93,21 +94,21 @@ class Upkeep:
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
             self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
 
-        # With 0, we free only what the cutoffs of other nodes allow.
-        earliest = min(clocks) - EXPIRY_GRACE_S if self._may_decide(members, len(votes)) else 0
+        # Most clocks are right, so with more votes than unknown clocks, we know a right clock.
+        unknown_clocks = sum(peer.clock_origin is None for peer in members)
+        earliest = 0.0  # which frees only what the cutoffs of other nodes allow
+        if len(votes) > unknown_clocks and not is_cut_off:
+            earliest = min(clocks) - EXPIRY_GRACE_S
         rules = [self.config.keep, *(peer.member.keep for peer in members)]
         policies = frozenset(map(tuple, rules))
         is_solo = not any(p.first_response_at and not p.member.silent_seeds for p in members)
         self.store.collector.expire_windows(policies, earliest, now, is_solo)
 
-    def _may_decide(self, members: list[Peer], votes: int) -> bool:
-        """Return whether this node knows enough clocks and policies to write a cutoff."""
+    def _is_cut_off(self) -> bool:
+        """Return whether the other side of a partition may have a longer --keep than we know."""
         is_minority = len(self.peers.dead()) > len(self.peers.active()) + 1
-        if is_minority and self.store.usage().windows < self.config.max_windows / 2:
-            return False  # the majority may have raised --keep, and we have room to wait
-        # Most clocks are right, so with more votes than unknown clocks, we know a right clock.
-        unknown_clocks = sum(peer.clock_origin is None for peer in members)
-        return votes > unknown_clocks and not self.peers.own.silent_seeds
+        has_room_to_wait = self.store.usage().windows < self.config.max_windows / 2
+        return self.peers.own.silent_seeds > 0 or (is_minority and has_room_to_wait)
 
     def collect_garbage(self) -> None:
         """Free expired idempotency records and deleted counters.

@@ -173,11 +173,11 @@ CAUGHT_BY_SCENARIOS = {
         partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
     ),
     "a minority of the clocks is enough": (
-        (Upkeep._may_decide, "votes > unknown_clocks", "True"),
+        (Upkeep.expire, "len(votes) > unknown_clocks", "True"),
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a minority expires windows": (
-        (Upkeep._may_decide, "if is_minority", "if False"),
+        (Upkeep._is_cut_off, "is_minority and", "False and"),
         expiry.test_keep_can_be_raised_while_a_member_is_cut_off,
     ),
     "a jump of the clock is believed at once": (
