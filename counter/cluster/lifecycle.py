@@ -106,7 +106,7 @@ class Lifecycle:
             return CATCHING_UP
         if any(isinstance(error, PeerRefused) for error in seed_errors):
             return "a seed refuses it"
-        awaited = sources + [peer for peer in peers if peer.member.silent_seeds]
+        awaited = sources + [p for p in peers if p.member.silent_seeds or not p.is_reachable]
         if seed_errors or awaited:
             has_timed_out = waited_s >= self.config.join_timeout
             return None if has_timed_out else "a seed or a former peer has not responded"
