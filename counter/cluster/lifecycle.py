@@ -144,8 +144,8 @@ class Lifecycle:
         if self.is_joining():
             raise Rejected(Reason.NOT_READY, "this node is still catching up; try another one")
 
-    def can_take_any_write(self) -> bool:
-        """Return whether require_writable() has nothing to object to, as is usual."""
+    def can_serve_anything(self) -> bool:
+        """Return whether this node has caught up and trusts its clock, as is usual."""
         return self.peers.has_joined and not self.peers.is_clock_outvoted
 
     def require_writable(self, *, needs_counts: bool, needs_clock: bool) -> None:

@@ -66,7 +66,7 @@ def test_a_reset_that_waited_for_the_node_to_join_sets_the_current_window(clock,
         clock.now = tomorrow
         return False
 
-    monkeypatch.setattr(node.app.lifecycle, "can_take_any_write", lambda: False)
+    monkeypatch.setattr(node.app.lifecycle, "can_serve_anything", lambda: False)
     monkeypatch.setattr(node.app.lifecycle, "is_joining", wait_until_tomorrow)
     node.post("/reset/quota@1d?to=5")
     assert node.count("quota@1d") == 5
