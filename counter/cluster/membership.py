@@ -129,14 +129,14 @@ class PeerView:
         moment = max((peer.first_response_at for peer in self._peers.values()), default=0)
         return [peer for peer in self.known() if peer.last_response_at >= moment]
 
-    def restarting(self) -> list[Peer]:
-        """Return the peers that have left within the hour, and whose address nobody has taken.
-
-        If no peer is reachable, this includes those that left earlier.
-        """
-        taken = {self.own.address, *(peer.address for peer in self.known())}
-        absent = [peer for peer in self._peers.values() if peer.address not in taken]
-        return [peer for peer in absent if self.silent_s(peer) < RESTART_S or not self.reachable()]
+    def expected(self) -> list[Peer]:
+        """Return the known peers, and those that have left but may only be restarting."""
+        peers = self._peers.values()  # just once, or we could miss one that is returning right now
+        known = [peer for peer in peers if peer.state is not PeerState.LEFT]
+        taken = {self.own.address, *(peer.address for peer in known)}
+        absent = [peer for peer in peers if peer.address not in taken]
+        patience_s = RESTART_S if any(peer.is_reachable for peer in known) else math.inf
+        return known + [peer for peer in absent if self.silent_s(peer) < patience_s]
 
     def read_clocks(self, peers: list[Peer]) -> list[float]:
         """Return what some peers' clocks must show by now, for those that have ever told us."""

@@ -39,7 +39,7 @@ def _has_majority(row: Row, sender: Member, peers: PeerView) -> bool:
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
     """Return the oldest window in a scope that at least one node keeps, by the slowest clock."""
-    members, width = peers.known() + peers.restarting(), parse_width(scope.width)
+    members, width = peers.expected(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
     keeps = longest_keeps(frozenset(map(tuple, rules)), width)
     shared = [each for each in keeps if each.includes(scope.prefix) or scope.includes(each.prefix)]

@@ -85,7 +85,7 @@ class Upkeep:
     def expire(self) -> None:
         """Free the windows that have expired for every member. If full, free expired keys too."""
         is_cut_off = self._is_cut_off()  # first, since a partition may heal at any moment
-        members = self.peers.known() + self.peers.restarting()
+        members = self.peers.expected()
         clocks, votes = self._read_clocks(members), self._read_clocks(self.peers.voters())
         # A machine may be a member twice, or lack a vote, so take the earlier median.
         now = min(median_low(clocks), median_low(votes))
@@ -117,7 +117,7 @@ class Upkeep:
         and any increment that has raced a deletion.
         """
         usage, vector = self.store.usage(), self.store.vector()
-        clocks = self._read_clocks(self.peers.known() + self.peers.restarting())
+        clocks = self._read_clocks(self.peers.expected())
         if (usage.idempotency_keys or usage.garbage_rows) and self._sync_with_all(vector):
             grace_s = min(EXPIRY_GRACE_S, self.config.idempotency_window)
             self.store.collector.expire_keys(min(clocks) - grace_s)

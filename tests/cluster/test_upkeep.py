@@ -226,6 +226,25 @@ def test_a_partition_that_heals_in_the_middle_of_expiry_frees_nothing(monkeypatc
     assert not scene.is_old_window_freed()
 
 
+def test_a_member_that_returns_in_the_middle_of_expiry_keeps_its_say(monkeypatch):
+    scene = Scene()
+    scene.add_peer()
+    old = scene.add_peer(keep=["@1s=500"])
+    scene.peers.merge([old._replace(has_left=True)])
+    add(scene.store, "a@1s", now=NOW - 100)
+    list_known = scene.peers.known
+
+    def return_after_the_list_is_read():
+        known = list_known()
+        scene.peers.merge([new_member(old.address, keep=old.keep)])
+        monkeypatch.undo()
+        return known
+
+    monkeypatch.setattr(scene.peers, "known", return_after_the_list_is_read)
+    scene.upkeep.expire()
+    assert scene.store.usage().windows == 1
+
+
 @pytest.mark.parametrize("limit, remaining", [(1, 0), (100, 1)], ids=["full", "not full"])
 def test_only_a_node_full_of_keys_frees_them_without_a_grace_period(limit, remaining):
     scene = Scene(max_idempotency_keys=limit)
