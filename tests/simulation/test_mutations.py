@@ -26,7 +26,6 @@ from tests.mutations import mutate
 from tests.simulation import test_expiry as expiry
 from tests.simulation import test_resets as resets
 from tests.simulation import test_wrong_clocks as clocks
-from tests.simulation.network import Network
 from tests.simulation.schedule import run_schedule
 
 pytestmark = pytest.mark.heavy
@@ -162,11 +161,7 @@ CAUGHT_BY_SCENARIOS = {
     ),
     "each restart gives a clock another vote": (
         (PeerView.voters, "peer.last_response_at >= moment", "True"),
-        partial(
-            expiry.test_a_fast_clock_does_not_become_a_majority_by_restarting,
-            addresses=["h6:1", "h7:1"],
-            stop=Network.kill,
-        ),
+        expiry.test_crashed_fast_clocks_do_not_make_a_full_node_drop_live_records,
     ),
     "the fastest clock decides": (
         (Upkeep.expire, "earliest = min(", "earliest = max("),
