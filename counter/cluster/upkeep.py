@@ -101,7 +101,7 @@ class Upkeep:
             earliest = min(clocks) - EXPIRY_GRACE_S
         rules = [self.config.keep, *(peer.member.keep for peer in members)]
         policies = frozenset(map(tuple, rules))
-        is_solo = not any(p.first_response_at and not p.member.silent_seeds for p in members)
+        is_solo = not any(peer.has_synced and not peer.member.silent_seeds for peer in members)
         self.store.collector.expire_windows(policies, earliest, now, is_solo)
 
     def _is_cut_off(self) -> bool:

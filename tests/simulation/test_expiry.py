@@ -951,3 +951,18 @@ def test_a_cut_off_newcomer_gives_a_lone_node_no_consent(network):
     network.heal()
     network.run(30)
     assert [read_first_minute(node) for node in members] == [7, 7, 7]
+
+
+def test_a_member_that_can_only_be_called_is_no_stray(network, disks):
+    network.cut_links |= {("h1:1", "h2:1"), ("h1:1", "h3:1")}
+    first = network.start("h1:1")
+    second, _ = [network.start(address, ["h1:1"]) for address in ("h2:1", "h3:1")]
+    network.run(15)
+    first.increment("visits@1m")
+    network.run(3)
+    network.shut_down(second.address)
+    network.run(2 * 60 + FREED_WITHIN_S)
+    first.increment("a")
+    second = restart(network, second, ["h1:1"], keep=LONG_KEEP)
+    network.run(20)
+    assert second.count("a") == 1
