@@ -29,7 +29,7 @@ class Site(ThreadingHTTPServer):
         self.node = None
 
     def add_page(self, path, html, attributes=""):
-        """Add a page that has the script inline, as the guide shows it, after some HTML."""
+        """Add a page that has the script inline, after some HTML."""
         script = SCRIPT.replace("https://counter.example", self.node.url)
         self.pages[path] = f"<!doctype html>{html}<script {attributes}>{script}</script>"
 
