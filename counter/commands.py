@@ -57,7 +57,7 @@ def _probe(config: Config, path: str) -> tuple[bool, str]:
     url = f"{'https' if config.tls_cert else 'http'}://{address}{path}"
     with requests.Session() as session:
         session.trust_env = False  # HTTP_PROXY is not meant for this machine
-        session.verify = False  # a failed check restarts the node, which renews no certificate
+        session.verify = False  # an expired certificate must not get the node restarted
         urllib3.disable_warnings()
         try:
             response = session.get(url, headers={"Host": "localhost"}, timeout=PROBE_TIMEOUT_S)

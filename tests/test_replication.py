@@ -116,7 +116,7 @@ def test_failed_syncs_are_all_counted_but_logged_only_now_and_then(caplog):
 
 def test_a_node_that_has_left_does_not_warn_that_its_syncs_are_refused(caplog):
     def post(*_arguments):
-        node.peers.raise_beat(has_left=True)
+        node.peers.renew_entry(has_left=True)
         raise PeerError("the sender has left the cluster")
 
     node = new_idle_node(post)

@@ -22,8 +22,8 @@ from counter.model.names import PLAIN, Name, parse_name, parse_width
 from counter.process.system import is_loopback, parse_ip, split_address
 
 EVERYONE = "-"
-OVERFLOW = "(other)"  # as in views/(other)@1d
-COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")  # a prefix may be #tag or c#/
+OVERFLOW = "(other)"  # views/(other)@1d counts the public's views once the node is too full
+COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")  # within a line, #tag and c#/ are prefixes
 
 HOST = re.compile(r"(?:\[([0-9a-f:.]+)\]|([\w.-]*?)\.?)(?::[0-9]*)?", re.ASCII)
 # The names that no attacker can register: RFC 6761's, and those in the usual /etc/hosts.
@@ -44,15 +44,11 @@ class Grant:
     is_anonymous: bool = False
 
     def require(self, is_allowed: bool, action: str) -> None:
-        """Raise Rejected unless an action is allowed."""
+        """Raise Rejected unless an action is allowed: 401 without a token, or else 403."""
+        if not is_allowed and self.is_anonymous:
+            raise Rejected(Reason.TOKEN_MISSING, f"to {action}, send Authorization: Bearer TOKEN")
         if not is_allowed:
-            raise self.refusal(action)
-
-    def refusal(self, action: str) -> Rejected:
-        """Return the error for an action that is not allowed: 401 without a token, or else 403."""
-        if self.is_anonymous:
-            return Rejected(Reason.TOKEN_MISSING, f"to {action}, send Authorization: Bearer TOKEN")
-        return Rejected(Reason.NOT_ALLOWED, f"this token may not {action}")
+            raise Rejected(Reason.NOT_ALLOWED, f"this token may not {action}")
 
     def may_read(self, name: Name) -> bool:
         """Return whether the caller may read a counter."""
@@ -63,7 +59,7 @@ class Grant:
         return name.counter.startswith(self.write)
 
     def find_overflow(self, name: Name) -> Name | None:
-        """If the caller may add 1 to a counter, return where that goes when it does not fit."""
+        """Return the counter PREFIX(other) if a `count` line covers a name, or else None."""
         for line in self.count:
             prefix, at_sign, suffix = line.partition("@")
             width = parse_width(suffix) if suffix else PLAIN
@@ -72,7 +68,7 @@ class Grant:
         return None
 
     def readable_under(self, prefix: str) -> tuple[str, ...]:
-        """Return the parts of a prefix that the caller may list."""
+        """Intersect a prefix with the readable ones. Of two that overlap, that is the longer."""
         overlapping = (own for own in self.read if own.startswith(prefix) or prefix.startswith(own))
         return tuple(max(own, prefix, key=len) for own in overlapping)
 
@@ -168,7 +164,7 @@ def _combine(lines: list[tuple[str, str]], *, is_anonymous: bool = False) -> Gra
 
 @lru_cache(maxsize=64)
 def _parse_host(host: str) -> str | None:
-    """Return the name in a Host header, or None if DNS has no say in it. Raises Invalid."""
+    """Return the name in a Host header, or None for an IP or localhost. Raises Invalid."""
     if not (match := HOST.fullmatch(host)):
         raise Invalid("malformed Host header")
     name = match[1] or match[2]

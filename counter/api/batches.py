@@ -50,13 +50,12 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
     if is_lenient:
         if any(entry.bounds for entry in write.entries):
             raise Invalid("a batch with min or max is all or nothing, and so cannot be lenient")
-        numbers = list(entries)
+        numbers = list(entries)  # for each entry of the write, its number in the body
         for position, rejection in writer.store.find_rejections(write).items():
             rejections[numbers[position]] = rejection
             if not is_dry_run:
                 monitor.record_rejection(rejection)
-        numbered = zip(numbers, write.entries, strict=True)
-        write.entries = [entry for number, entry in numbered if number not in rejections]
+        write.entries = [entry for number, entry in entries.items() if number not in rejections]
         in_order = sorted(rejections.items())
         fields["rejected"] = [{"entry": n, **describe_problem(error)} for n, error in in_order]
     if is_dry_run:
@@ -81,8 +80,8 @@ def _parse_entries(
     for number, (text, time, value) in enumerate(_list_items(request.http.body)):
         try:
             name = parse_name(text)
-            if not (may_write_all or grant.may_write(name)):
-                raise grant.refusal(f"change {text}")
+            if not may_write_all:
+                grant.require(grant.may_write(name), f"change {text}")
             at = default_at if time is None else parse_time("the time", str(time), zone)
             if type(value) is int and abs(value) <= MAX_AMOUNT:
                 entry = writer.new_entry(name, value, at, now)

@@ -35,14 +35,14 @@ def group(snapshots: list[Snapshot], pattern: str, by: str) -> list[tuple[str, l
     if not POSITIONS.fullmatch(by):
         raise Invalid("by takes the positions of segments, counted from 1, such as 2 or 2,3")
     positions = {int(position) - 1 for position in by.split(",")}
-    shared = pattern.partition("@")[0].split("/")
-    shared += ["*"] * (max(positions) + 1 - len(shared))
+    template = pattern.partition("@")[0].split("/")
+    template += ["*"] * (max(positions) + 1 - len(template))
     groups = defaultdict(list)
     for snapshot in snapshots:
         base, at_sign, width = snapshot.counter.partition("@")
-        own = base.split("/")
-        segments = [own[n] if n in positions else part for n, part in enumerate(shared[: len(own)])]
-        if len(own) > len(shared) and len(shared) - 1 in positions:
-            segments.append("*")  # orders/* is another group than orders
-        groups["/".join(segments) + at_sign + width].append(snapshot)
+        actual = base.split("/")
+        key = [actual[n] if n in positions else t for n, t in enumerate(template[: len(actual)])]
+        if len(actual) > len(template) and len(template) - 1 in positions:
+            key.append("*")  # so that orders/eu is not in the same group as orders
+        groups["/".join(key) + at_sign + width].append(snapshot)
     return sorted(groups.items())

@@ -23,7 +23,7 @@ def watch(
     fraction = ANONYMOUS_STREAM_FRACTION if request.grant.is_anonymous else STREAM_FRACTION
     if len(connections.streams) >= math.ceil(fraction * connections.limit):
         raise Rejected(Reason.CONNECTIONS_FULL, "the other connections are kept for requests")
-    reader.describe(request.name)  # raises now what could not be reported later
+    reader.describe(request.name)  # fail now, while we can still send an error status
     headers = {"X-Accel-Buffering": "no"}  # or else nginx would hold the events back
     events = _poll(reader, tokens, request)
     return Response(events, headers=headers, content_type="text/event-stream")

@@ -4,6 +4,7 @@ A rolling restart relies on this. If a node were ready while it is empty, the ne
 stopped could be the last that has the counts.
 """
 
+import enum
 import logging
 from dataclasses import dataclass
 from typing import Protocol
@@ -23,7 +24,15 @@ HOLD_S = 2.0  # this soon after the start, a request waits for the node to join
 SPARE_WAIT_S = 1.5  # for a spare replica; below HOLD_S, so a frozen peer fails no request
 HEARTBEAT_TRAVEL_S = 0.35  # for a heartbeat to arrive, once it is due
 LEAVE_TIMEOUT_S = 1.0
-CATCHING_UP = "it is fetching the counts from a peer"
+
+
+class Obstacle(str, enum.Enum):
+    """Why a node has not joined yet. GET /readyz shows the value."""
+
+    CATCHING_UP = "it is fetching the counts from a peer"
+    REFUSED = "a seed refuses it"
+    NO_RESPONSE = "a seed or a former peer has not responded"
+    MAY_BE_A_SEED = "it is waiting to see if it is another node's seed"
 
 
 class Discovery(Protocol):
@@ -82,49 +91,48 @@ class Lifecycle:
         if not self.is_stopping:
             self.become_ready()
 
-    def _find_obstacle(self) -> str | None:
+    def _find_obstacle(self) -> Obstacle | None:
         """Return why this node may still lack counts. The first line that applies decides.
 
         What it has seen                                 It waits
-        all the counts of a fully caught-up peer         briefly for the other peers
-        a peer with counts that it has yet to fetch      for as long as that takes
-        a seed with another secret or other settings     until that changes
-        nothing from a peer, a seed or a peer's seed     until --join-timeout
-        none of these, so the cluster may be new         for one round of other nodes' seeds
+        1. all the counts of a fully caught-up peer      briefly, for spare replicas and clocks
+        2. a peer with counts that it has yet to fetch   for as long as that takes
+        3. a seed with another secret or other settings  until that changes
+        4. nothing from a peer, a seed or a peer's seed  for --join-timeout since 2. last applied
+        5. none of these, so the cluster may be new      for one round of other nodes' seeds
         """
-        seed_errors = self.seeds.silent().values()  # first, since a seed that responds is a peer
+        seed_errors = self.seeds.missing().values()  # read first: a seed that responds joins peers
         peers, waited_s = self.peers.known(), self.clock.monotonic() - self._waiting_since
-        if self.peers.has_full_copy:  # but another peer may have a spare replica, or another time
-            others = [p for p in self.peers.active() if p.has_responded is not False]
-            have_met_all = all(peer.has_synced and peer.has_responded for peer in others)
-            return None if have_met_all or waited_s > SPARE_WAIT_S else CATCHING_UP
-        complete = [peer for peer in peers if peer.has_joined and not peer.member.silent_seeds]
+        if self.peers.has_full_copy:  # 1.
+            not_failed = [peer for peer in self.peers.active() if peer.has_responded is not False]
+            have_met_all = all(peer.has_synced and peer.has_responded for peer in not_failed)
+            return None if have_met_all or waited_s > SPARE_WAIT_S else Obstacle.CATCHING_UP
+        caught_up = [peer for peer in peers if peer.has_joined and not peer.member.missing_seeds]
         # A peer that is itself still joining may have counts too, from its data file.
-        sources = complete + [peer for peer in peers if not peer.has_synced]
+        sources = caught_up + [peer for peer in peers if not peer.has_synced]
         if any(peer.is_reachable or self.replicator.is_downloading_from(peer) for peer in sources):
-            self._waiting_since = self.clock.monotonic()
-            return CATCHING_UP
-        if any(isinstance(error, PeerRefused) for error in seed_errors):
-            return "a seed refuses it"
-        awaited = sources + [p for p in peers if p.member.silent_seeds or not p.is_reachable]
-        if seed_errors or awaited:
-            has_timed_out = waited_s >= self.config.join_timeout
-            return None if has_timed_out else "a seed or a former peer has not responded"
+            self._waiting_since = self.clock.monotonic()  # 2.
+            return Obstacle.CATCHING_UP
+        if any(isinstance(error, PeerRefused) for error in seed_errors):  # 3.
+            return Obstacle.REFUSED
+        awaited = sources + [p for p in peers if p.member.missing_seeds or not p.is_reachable]
+        if seed_errors or awaited:  # 4.
+            return Obstacle.NO_RESPONSE if waited_s < self.config.join_timeout else None
         could_still_be_found = self.uptime_s < self.config.seed_interval + HEARTBEAT_TRAVEL_S
-        return "it is waiting to see if it is another node's seed" if could_still_be_found else None
+        return Obstacle.MAY_BE_A_SEED if could_still_be_found else None  # 5.
 
     def _describe_obstacle(self) -> str:
         reasons = ["this node is still joining"]
         if obstacle := self._find_obstacle():
-            reasons.append(obstacle)
-        reasons += [f"{address}: {error}" for address, error in self.seeds.silent().items()]
+            reasons.append(obstacle.value)
+        reasons += [f"{address}: {error}" for address, error in self.seeds.missing().items()]
         return "; ".join(reasons)
 
     def become_ready(self) -> None:
         """Record that this node has joined, and tell its peers."""
         if not self.peers.has_full_copy:
             unsynced = {peer.address for peer in self.peers.known() if not peer.has_synced}
-            for address in sorted({*self.seeds.silent(), *unsynced}):
+            for address in sorted({*self.seeds.missing(), *unsynced}):
                 log.warning("continuing without a peer: addr=%s", address)
         self.upkeep.expire()  # a data file may be full of old windows
         log.info("ready: peers=%d", len(self.peers.active()))
@@ -134,7 +142,7 @@ class Lifecycle:
     # What a request may require
 
     def is_joining(self) -> bool:
-        """Return whether this node may lack counts. Just after the start, wait to see."""
+        """Return whether this node may lack counts. Just after its start, block until it joins."""
         if not self.peers.has_joined:
             self.progress.wait_until(lambda: self.peers.has_joined, HOLD_S - self.uptime_s)
         return not self.peers.has_joined
@@ -154,7 +162,7 @@ class Lifecycle:
         A node that is cut off counts on its own. One that is catching up may be about to inherit a
         replica, and should not begin another; see crdt/ownership.py.
         """
-        if self.is_joining() and (needs_counts or self._find_obstacle() == CATCHING_UP):
+        if self.is_joining() and (needs_counts or self._find_obstacle() is Obstacle.CATCHING_UP):
             self.require_joined()
         if needs_clock:
             self.require_clock()
@@ -187,19 +195,20 @@ class Lifecycle:
     def require_fresh(self, deadline: float, *, skip_dead: bool) -> int:
         """Fetch what the peers have, and return how many nodes that covers. Raises Rejected."""
         self.require_joined()
-        members = {peer.id for peer in self.peers.known()}
+        ids_before = {peer.id for peer in self.peers.known()}
         peers = self.peers.active() if skip_dead else self.peers.known()
-        missing = [peer.address for peer in peers if not peer.is_active]
-        if not members and not self.peers.has_full_copy and not skip_dead:  # it has met nobody
-            missing = list(self.seeds.silent())
-        if missing:
-            detail = f"{', '.join(missing)} may be counting out of reach; fresh=active skips them"
+        absent = [peer.address for peer in peers if not peer.is_active]
+        has_met_nobody = not ids_before and not self.peers.has_full_copy
+        if has_met_nobody and not skip_dead:
+            absent = list(self.seeds.missing())
+        if absent:
+            detail = f"{', '.join(absent)} may be counting out of reach; fresh=active skips them"
             raise Rejected(Reason.PEERS_DEAD, detail)
         if late := self.replicator.pull_from(peers, deadline - self.clock.monotonic()):
             addresses = ", ".join(peer.address for peer in late)
             detail = f"{len(late)} of {len(peers)} peers did not respond in time: {addresses}"
             raise Rejected(Reason.PEERS_LATE, detail)
-        if {peer.id for peer in self.peers.known()} != members:  # so counts may have moved
+        if {peer.id for peer in self.peers.known()} != ids_before:  # a node came or went
             return self.require_fresh(deadline, skip_dead=skip_dead)
         return 1 + len(peers)
 
@@ -214,9 +223,10 @@ class Lifecycle:
         is_confirmed = not vector or self._wait_for_peers_to_have(vector)
         staying = [peer.vector for peer in self.peers.known() if not peer.is_stopping]
         if not is_confirmed:
-            lag = min(estimate_lag(each, behind=vector) for each in staying or [{}])
+            lag = min(estimate_lag(each, target=vector) for each in staying or [{}])
             log.warning("stopping before the peers have confirmed all counts: increments=%d", lag)
-        if (is_confirmed and staying) or not self.config.data:  # or else peers must await our file
+        may_have_only_copy = self.config.data and not (is_confirmed and staying)
+        if not may_have_only_copy:  # otherwise seem to crash, so that peers wait for our return
             self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_have(self, vector: Vector) -> bool:
@@ -230,8 +240,8 @@ class Lifecycle:
                 holders = [peer for peer in staying if peer in caught_up and peer.has_synced]
                 has_a_copy = any(peer.was_alive_since(began) for peer in holders)
             else:  # only a file can keep the counts for a node that starts later
-                is_solo = not self.config.peers and not self.peers.members()
-                has_a_copy = is_solo or bool(self.config.data)
+                never_had_peers = not self.config.peers and not self.peers.members()
+                has_a_copy = never_had_peers or bool(self.config.data)
             return has_a_copy and all(peer in caught_up for peer in peers if peer.is_reachable)
 
         self.gossip.contact_seeds()

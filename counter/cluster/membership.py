@@ -11,7 +11,7 @@ from counter.crdt.table import Vector
 from counter.errors import PeerError, PeerRefused
 from counter.process.system import Clock
 
-RESTART_S = 3600.0  # a member that has left less long ago may only be restarting
+RESTART_S = 3600.0  # for this long after it has left, a member may only be restarting
 NO_RESPONSE = PeerError("no response")
 
 Outcomes = dict[str, Exception | None]  # by address: the latest error, or None after a response
@@ -34,13 +34,13 @@ class Peer:
         heard_at: When it issued that entry, on our monotonic clock.
         state: Whether it is alive, as far as any node knows.
         has_responded: Whether it responded to our last heartbeat; None until one has ended.
-        first_response_at, last_response_at: It was running between these monotonic times.
+        first_response_at, last_response_at: When it responded to our heartbeats; see voters().
         has_joined: Whether it has caught up since it started.
         is_stopping: Whether it has begun to shut down, and so passes on no further writes.
         vector: The writes that it has acknowledged.
         skew_s: How far its clock is ahead of ours.
-        clock_origin: Its Unix time when our monotonic clock was 0; None until it has told us.
-        has_synced: Whether we have ever had everything that it had. That is never so for a stray.
+        clock_offset: Its Unix time minus our monotonic time; None until it has told us.
+        has_synced: Whether, at some moment, we have had all the writes that it had.
         pulled_at: When our last successful sync with it began, on our monotonic clock.
     """
 
@@ -54,7 +54,7 @@ class Peer:
     is_stopping: bool = False
     vector: Vector = field(default_factory=dict)
     skew_s: float = 0.0
-    clock_origin: float | None = None
+    clock_offset: float | None = None
     has_synced: bool = False
     pulled_at: float = -math.inf
 
@@ -88,8 +88,8 @@ class PeerView:
 
     Attributes:
         own: This node's entry.
-        has_joined: Whether this node has caught up since it started; see lifecycle.py.
-        has_full_copy: Whether this node has had everything that a joined peer had.
+        has_joined: Whether this node has a full copy, or has given up waiting; see lifecycle.py.
+        has_full_copy: Whether this node has synced with a peer that had the cluster's counts.
         is_clock_outvoted: Whether the clocks of most nodes disagree with ours.
     """
 
@@ -122,26 +122,32 @@ class PeerView:
         return [peer for peer in self._peers.values() if peer.is_reachable]
 
     def voters(self) -> list[Peer]:
-        """Return the peers whose votes count: one for each machine, however often it has restarted.
+        """Return the peers that count towards a majority, with each machine only once.
 
-        They are those that have responded since the newest peer first did, and so ran together.
+        A machine that crashes and restarts is known under two ids. Only the newer one can have
+        responded since we met our newest peer, so that is the test.
         """
-        moment = max((peer.first_response_at for peer in self._peers.values()), default=0)
-        return [peer for peer in self.known() if peer.last_response_at >= moment]
+        newest_met_at = max((peer.first_response_at for peer in self._peers.values()), default=0)
+        return [peer for peer in self.known() if peer.last_response_at >= newest_met_at]
 
-    def expected(self) -> list[Peer]:
+    def outnumber(self, nodes: int) -> bool:
+        """Return whether this node and its voters together are more than so many other nodes."""
+        return 1 + len(self.voters()) > nodes
+
+    def known_or_restarting(self) -> list[Peer]:
         """Return the known peers, and those that have left but may only be restarting."""
-        peers = self._peers.values()  # just once, or we could miss one that is returning right now
+        peers = self._peers.values()  # one snapshot, or we could miss a peer that is returning
         known = [peer for peer in peers if peer.state is not PeerState.LEFT]
-        taken = {self.own.address, *(peer.address for peer in known)}
-        absent = [peer for peer in peers if peer.address not in taken]
-        patience_s = RESTART_S if any(peer.is_reachable for peer in known) else math.inf
-        return known + [peer for peer in absent if self.silent_s(peer) < patience_s]
+        addresses_in_use = {self.own.address, *(peer.address for peer in known)}
+        left = [peer for peer in peers if peer.address not in addresses_in_use]
+        if any(peer.is_reachable for peer in known):  # if none is, we might not see them return
+            left = [peer for peer in left if self.silent_s(peer) < RESTART_S]
+        return known + left
 
     def read_clocks(self, peers: list[Peer]) -> list[float]:
         """Return what some peers' clocks must show by now, for those that have ever told us."""
         now = self._clock.monotonic()
-        return [peer.clock_origin + now for peer in peers if peer.clock_origin is not None]
+        return [peer.clock_offset + now for peer in peers if peer.clock_offset is not None]
 
     def silent_s(self, peer: Peer) -> float:
         """Return the time since a peer's last sign of life, which may have come through others."""
@@ -154,7 +160,11 @@ class PeerView:
 
 
 class Seeds:
-    """The addresses that each seed stands for, and what came of contacting them. Thread-safe."""
+    """The addresses that each seed stands for, and what came of contacting them. Thread-safe.
+
+    A seed that has never responded is *missing*. The rest of the cluster may be behind it, so a
+    node with missing seeds deletes no windows, and its peers do not take its counts for complete.
+    """
 
     def __init__(self, names: Iterable[str]) -> None:
         self._lock = threading.Lock()  # guards `_outcomes`
@@ -168,30 +178,26 @@ class Seeds:
             self._outcomes[name] = {address: old.get(address, NO_RESPONSE) for address in addresses}
 
     def record_outcome(self, address: str, error: Exception | None) -> None:
-        """Record a response from any address, or a failure unless it has responded before."""
+        """Record how contacting an address went, if it is a seed's. Its first response is final."""
         with self._lock:
             for outcomes in self._outcomes.values():
-                old = outcomes.get(address)
+                last_error = outcomes.get(address)
                 # Only a response ends a refusal, or a timeout would hide a wrong secret.
-                hides_refusal = isinstance(old, PeerRefused) and type(error) is PeerError
-                if old is not None and not hides_refusal:
+                hides_refusal = isinstance(last_error, PeerRefused) and type(error) is PeerError
+                if last_error is not None and not hides_refusal:
                     outcomes[address] = error
 
-    def silent(self) -> dict[str, Exception]:
+    def missing(self) -> dict[str, Exception]:
         """Return the addresses of seeds that have never responded, each with the latest error.
 
         One name may stand for many nodes, including this one, so all of them have to respond.
-        If it has both IPv4 and IPv6 addresses, as localhost does, either kind is enough.
+        If it has both IPv4 and IPv6 addresses, as localhost does, either family is enough.
         """
-        silent = {}
+        missing: Outcomes = {}
         with self._lock:
             for outcomes in self._outcomes.values():
-                errors = {address: error for address, error in outcomes.items() if error}
-                if _families(errors) == _families(outcomes):
-                    ipv4 = {address: errors[address] for address in errors if address[0] != "["}
-                    silent.update(ipv4 or errors)  # so that each node is listed once
-        return silent
-
-
-def _families(addresses: Iterable[str]) -> set[str]:
-    return {"IPv6" if address.startswith("[") else "IPv4" for address in addresses}
+                ipv6 = {address: error for address, error in outcomes.items() if address[0] == "["}
+                ipv4 = {address: error for address, error in outcomes.items() if address[0] != "["}
+                if all(any(family.values()) for family in (ipv4, ipv6) if family):
+                    missing |= ipv4 or ipv6  # just one family, so that each node is listed once
+        return {address: error for address, error in missing.items() if error}

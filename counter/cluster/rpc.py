@@ -42,6 +42,7 @@ MAX_PROBLEM_BYTES = 1024
 PROBLEM_DETAIL = re.compile(r'"detail": ?"([^"]*)"')
 MIN_MERGED_ROWS_PER_S = 1000  # a peer is silent while it merges, and gets time at this rate
 
+# decoding.parse() calls the second argument of each of these to validate a value.
 Id = Annotated[str, decoding.ID.fullmatch]  # of a node or a replica
 Text = Annotated[str, lambda text: len(text) <= MAX_TEXT]
 Address = Annotated[str, lambda text: not text or (len(text) <= MAX_TEXT and split_address(text))]
@@ -51,20 +52,20 @@ to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False, default=
 
 
 class Member(NamedTuple):
-    """An entry in a member list. Only the member itself raises its beat."""
+    """An entry in a member list."""
 
     id: Id
     address: Address
     version: Text
-    beat: int = 0
+    heartbeat: int = 0  # a counter, which only the member itself raises
     has_left: bool = False
     silent_s: float = 0.0  # the age of this entry when it was sent
     keep: Keep = ()
-    silent_seeds: int = 0  # how many it has yet to reach, unless it is in a majority without them
+    missing_seeds: int = 0  # how many have never responded to it; 0 if they are a minority
 
     def is_newer_than(self, other: "Member") -> bool:
-        """Compare two entries of one member. At the same beat, having left is the newer fact."""
-        return (self.beat, self.has_left) > (other.beat, other.has_left)
+        """Compare two entries of one member. At the same heartbeat, having left is newer."""
+        return (self.heartbeat, self.has_left) > (other.heartbeat, other.has_left)
 
 
 class Message(NamedTuple):
@@ -72,13 +73,13 @@ class Message(NamedTuple):
 
     Attributes:
         sender: Its own entry.
-        receiver: The id of the node that `rows` are meant for. No other may merge them.
+        receiver: The id of the node that `rows` are meant for. Empty in a heartbeat.
         time: The sender's Unix time.
         has_joined: Whether the sender has caught up since it started.
         vector: What the sender has.
         members: In a heartbeat, the sender's peers.
         rows: In a sync, all that the receiver lacks of `vector`. None if they were left out.
-        purged: Empty unless `rows` is the sender's whole table; see Delta.
+        purged: How far it has purged tombstones, if `rows` is its whole table; see Delta.
         is_stopping: Whether the sender has begun to shut down.
     """
 
@@ -170,7 +171,7 @@ class PeerClient:
     def post(
         self, session: requests.Session, address: str, path: str, message: Message, timeout_s: float
     ) -> Message:
-        """Post a message to HOST:PORT and return the response. The timeout is for each silence.
+        """Post a message to HOST:PORT and return the response. The timeout is for each read.
 
         Raises:
             PeerRefused: A node is there, but it has another secret or other settings.
@@ -206,7 +207,7 @@ def _require_success(response: requests.Response, **_options: object) -> None:
     with response:
         if response.headers.get("Content-Type") != "application/problem+json":
             raise PeerError(f"status {status}")
-        if status == 401:  # from version 3
+        if status == 401:  # which is how a node of version 3 refuses us
             raise PeerRefused(f"it does not speak protocol {PROTOCOL}")
         body = response.raw.read(MAX_PROBLEM_BYTES).decode(errors="replace")
     detail = match[1] if (match := PROBLEM_DETAIL.search(body)) else f"status {status}"

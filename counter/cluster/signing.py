@@ -91,7 +91,6 @@ class Signer:
             "--cluster": config.cluster,
             "--time-zone": config.time_zone,
         }
-        self._encoded_settings = urlencode(self._settings)
         # Without a file, the secret is empty. But then anyone could pose as a peer to get around
         # the tokens, so a node with tokens takes a secret that nobody knows.
         self._secrets = [secrets.token_bytes() if config.token_file else b""]
@@ -116,7 +115,7 @@ class Signer:
 
     def begin(self, path: str) -> ExchangeKey:
         """Return the key for a request that this node sends."""
-        return _derive(self._secrets[0], path, self._encoded_settings, nonce=secrets.token_hex(16))
+        return _derive(self._secrets[0], path, urlencode(self._settings), secrets.token_hex(16))
 
     def accept(self, path: str, headers: Mapping[str, str]) -> ExchangeKey:
         """Return the key for a peer's request, or raise Rejected with the option that differs."""

@@ -17,31 +17,33 @@ from counter.model.names import parse_width
 from counter.model.windows import Calendar, Scope, longest_keeps
 
 
-def check(sync: Message, peers: PeerView, own: Vector, calendar: Calendar, now: float) -> None:
-    """Raise Rejected if a message has a stray's cutoff. `own` is this node's version vector."""
+def check(sync: Message, peers: PeerView, vector: Vector, calendar: Calendar, now: float) -> None:
+    """Raise Rejected if a message has a stray's cutoff. `vector` is this node's version vector."""
     for row in sync.rows or ():
-        if isinstance(cutoff := row.slot, Cutoff) and cutoff.is_solo and not row.is_in(own):
-            deletes_too_much = (row.value or 0) > _first_kept(cutoff.scope, now, peers, calendar)
-            if deletes_too_much and (own or not _has_majority(row, sync.sender, peers)):
-                names = f"{cutoff.scope.prefix}*@{cutoff.scope.width}"
+        if isinstance(row.slot, Cutoff) and row.slot.is_unilateral and not row.is_in(vector):
+            scope = row.slot.scope
+            deletes_too_much = (row.value or 0) > _first_kept(scope, now, peers, calendar)
+            may_be_from_founder = not vector and _has_majority(row, sync.sender, peers)
+            if deletes_too_much and not may_be_from_founder:
+                names = f"{scope.prefix}*@{scope.width}"
                 detail = f"a stray node has deleted windows of {names} that the cluster keeps"
                 raise Rejected(Reason.NOT_A_PEER, detail)
 
 
 def _has_majority(row: Row, sender: Member, peers: PeerView) -> bool:
-    """Return whether most nodes with counts have a row. Those that we cannot ask may lack it."""
+    """Return whether most nodes with counts have a row. Those out of reach count against."""
     others = [peer for peer in peers.known() if peer.id != sender.id]
     with_counts = [peer for peer in others if peer.vector or not peer.is_reachable]
     holders = [peer for peer in with_counts if peer.is_reachable and row.is_in(peer.vector)]
-    against = len(with_counts) - len(holders) + peers.own.silent_seeds + sender.silent_seeds
+    against = len(with_counts) - len(holders) + peers.own.missing_seeds + sender.missing_seeds
     return 1 + len(holders) > against  # the 1 is the sender
 
 
 def _first_kept(scope: Scope, now: float, peers: PeerView, calendar: Calendar) -> int:
     """Return the oldest window in a scope that at least one node keeps, by the slowest clock."""
-    members, width = peers.expected(), parse_width(scope.width)
+    members, width = peers.known_or_restarting(), parse_width(scope.width)
     rules = [peers.own.keep, *(peer.member.keep for peer in members)]
     keeps = longest_keeps(frozenset(map(tuple, rules)), width)
-    shared = [each for each in keeps if each.includes(scope.prefix) or scope.includes(each.prefix)]
+    overlapping = [s for s in keeps if s.includes(scope.prefix) or scope.includes(s.prefix)]
     time = min([now, *peers.read_clocks(members)])
-    return calendar.window_at(width, time) - max(keeps[each] for each in shared)
+    return calendar.window_at(width, time) - max(keeps[each] for each in overlapping)

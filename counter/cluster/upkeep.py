@@ -6,9 +6,9 @@
     Records            when they have expired, and every member has synced since
     Deleted counters   when every member has the deletion, and has synced since
 
-A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. A node
-that has reached none of its cluster waits for its seeds. But a node without room for a key drops
-expired records at once, and so a retry that an absent member has also counted may count twice.
+A wrong clock, a short policy or a partition can thus delay a deletion, but cannot cause one. There
+is one exception: at --max-idempotency-keys, a node drops expired records at once. A retry that an
+absent member has also counted may then count twice.
 """
 
 from collections.abc import Callable, Iterable
@@ -57,8 +57,9 @@ class GuardedClock:
         system_time, now = self._clock.time(), self._clock.monotonic()
         self.time += now - self._read_at
         self._read_at = now
-        if abs(system_time - self.time - self._jump_s) > MAX_SKEW_S:
-            self._jump_s, self._jumped_at = system_time - self.time, now
+        ahead_s = system_time - self.time
+        if abs(ahead_s - self._jump_s) > MAX_SKEW_S:  # a new jump, so the hour begins again
+            self._jump_s, self._jumped_at = ahead_s, now
         is_plausible = system_time <= max([self.time, *peer_times]) + MAX_SKEW_S
         if is_plausible or now - self._jumped_at >= JUMP_GUARD_S:
             self.time, self._jump_s = system_time, 0.0
@@ -84,31 +85,32 @@ class Upkeep:
 
     def expire(self) -> None:
         """Free the windows that have expired for every member. If full, free expired keys too."""
-        is_cut_off = self._is_cut_off()  # first, since a partition may heal at any moment
-        members = self.peers.expected()
-        clocks, votes = self._read_clocks(members), self._read_clocks(self.peers.voters())
-        # A machine may be a member twice, or lack a vote, so take the earlier median.
-        now = min(median_low(clocks), median_low(votes))
+        must_wait = self._must_wait_for_others()  # read first: a partition may heal at any moment
+        members = self.peers.known_or_restarting()
+        member_times = self._read_clocks(members)
+        voter_times = self._read_clocks(self.peers.voters())
+        # The members may list a machine twice, and the voters may omit one, so take the earlier.
+        cluster_time = min(median_low(member_times), median_low(voter_times))
 
-        self.store.collector.set_cluster_time(now)
+        self.store.collector.set_cluster_time(cluster_time)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
-            self.store.collector.expire_keys(now)  # despite a slow clock or a missing member
+            self.store.collector.expire_keys(cluster_time)  # the exception above
 
-        # Most clocks are right, so with more votes than unknown clocks, we know a right clock.
-        unknown_clocks = sum(peer.clock_origin is None for peer in members)
-        earliest = 0.0  # which frees only what the cutoffs of other nodes allow
-        if len(votes) > unknown_clocks and not is_cut_off:
-            earliest = min(clocks) - EXPIRY_GRACE_S
+        # Most clocks are right. So if we know more of them than we lack, we know a right one.
+        unknown_clocks = sum(peer.clock_offset is None for peer in members)
+        slowest_time = 0.0  # at which nothing has expired, except by the cutoffs of other nodes
+        if len(voter_times) > unknown_clocks and not must_wait:
+            slowest_time = min(member_times) - EXPIRY_GRACE_S
         rules = [self.config.keep, *(peer.member.keep for peer in members)]
         policies = frozenset(map(tuple, rules))
-        is_solo = not any(peer.has_synced and not peer.member.silent_seeds for peer in members)
-        self.store.collector.expire_windows(policies, earliest, now, is_solo)
+        is_unilateral = not any(p.has_synced and not p.member.missing_seeds for p in members)
+        self.store.collector.expire_windows(policies, slowest_time, cluster_time, is_unilateral)
 
-    def _is_cut_off(self) -> bool:
-        """Return whether the other side of a partition may have a longer --keep than we know."""
-        is_minority = len(self.peers.dead()) > len(self.peers.active()) + 1
-        has_room_to_wait = self.store.usage().windows < self.config.max_windows / 2
-        return self.peers.own.silent_seeds > 0 or (is_minority and has_room_to_wait)
+    def _must_wait_for_others(self) -> bool:
+        """Return whether nodes beyond a partition may have a longer --keep than we know of."""
+        is_minority = len(self.peers.dead()) > 1 + len(self.peers.active())  # the 1 is this node
+        has_memory_to_spare = self.store.usage().windows < self.config.max_windows / 2
+        return self.peers.own.missing_seeds > 0 or (is_minority and has_memory_to_spare)
 
     def collect_garbage(self) -> None:
         """Free expired idempotency records and deleted counters.
@@ -117,7 +119,7 @@ class Upkeep:
         and any increment that has raced a deletion.
         """
         usage, vector = self.store.usage(), self.store.vector()
-        clocks = self._read_clocks(self.peers.expected())
+        clocks = self._read_clocks(self.peers.known_or_restarting())
         if (usage.idempotency_keys or usage.garbage_rows) and self._sync_with_all(vector):
             grace_s = min(EXPIRY_GRACE_S, self.config.idempotency_window)
             self.store.collector.expire_keys(min(clocks) - grace_s)
@@ -128,7 +130,7 @@ class Upkeep:
         members = self.peers.known()
         # A peer that is still joining is sent no rows.
         are_all_present = all(peer.is_reachable and peer.has_joined for peer in members)
-        if not are_all_present or self.peers.own.silent_seeds:
+        if not are_all_present or self.peers.own.missing_seeds:
             return False
         late = self.pull_from(members, PULL_TIMEOUT_S)
         after = self.peers.known()  # if one came or went, rows may have moved without our seeing

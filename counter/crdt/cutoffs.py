@@ -6,8 +6,8 @@ The retention may be raised after windows have been deleted, and these must not 
     2. The cutoff reaches the peers and the data file no later than the gap does.
     3. The nodes restart with @1d=400. Day 70 is kept from now on, and reading day 69 is an error.
 
-A cutoff applies on every node, so it needs the consent of all members; see cluster/upkeep.py. A
-node that wrote one while it was alone has asked nobody, and so cluster/strays.py may refuse it.
+A cutoff applies on every node, so it needs the consent of all members; see cluster/upkeep.py. One
+that a node wrote while it was alone is *unilateral*, and so cluster/strays.py may refuse it.
 """
 
 from counter.crdt.slots import Cutoff
@@ -32,11 +32,11 @@ class Cutoffs:
             return range(1)
         current = self._calendar.window_at(width, now)
         keep = windows_to_keep(self._policy, counter, width)
-        first = max(current - keep, self.under(counter).get(width, 0))
+        first = max(current - keep, self.first_intact(counter).get(width, 0))
         return range(first, current + 1)  # which is empty if this node's clock has gone back
 
-    def under(self, prefix: str) -> dict[Width, int]:
-        """Return, by width, the first window that no counter with this prefix can have lost."""
+    def first_intact(self, prefix: str) -> dict[Width, int]:
+        """Return, by width, the latest cutoff that affects any counter with this prefix."""
         firsts: dict[Width, int] = {}
         for cutoff, window in self._first_windows.items():
             if cutoff.scope.includes(prefix) or cutoff.scope.prefix.startswith(prefix):
@@ -47,8 +47,8 @@ class Cutoffs:
     def drop_superseded(self) -> None:
         """Keep only the latest cutoff of each scope. All nodes do, so it takes no tombstone."""
         in_order = sorted(self._first_windows, key=lambda each: (self._first_windows[each], each))
-        # The latest solo cutoff stays too, so that a stray cannot hide it by finding a peer.
-        latest = {(cutoff.scope, cutoff.is_solo): cutoff for cutoff in in_order}
+        # The latest unilateral one stays too, since cluster/strays.py has to see it.
+        latest = {(cutoff.scope, cutoff.is_unilateral): cutoff for cutoff in in_order}
         for cutoff in set(in_order) - set(latest.values()):
             self._table.drop(cutoff)
 

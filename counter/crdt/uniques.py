@@ -28,7 +28,6 @@ from counter.crdt.blocks import Amounts
 from counter.crdt.counts import CountIndex
 from counter.crdt.slots import Salt, Shard
 from counter.crdt.table import Table
-from counter.model.names import Name
 
 MAX_EXACT = 10_000  # a larger count is reported as an estimate
 SKETCH_SIZE = 20_000  # the standard error is one over its square root: 0.7%
@@ -75,7 +74,7 @@ class UniqueIndex:
 
     Attributes:
         size: How many hashes the table has.
-        salts: Those in the table. If the secret changed before they met, the oldest applies.
+        salts: Those in the table. If nodes have made different ones, the oldest applies.
         sketches: A cache, by counter and window. Whoever erases hashes must remove the counter.
     """
 
@@ -91,23 +90,23 @@ class UniqueIndex:
         """Return the number of members in a window."""
         return estimate(self._sketch(counter, window))
 
-    def add(self, replica: str, name: Name, window: int, member: str, now: float) -> None:
+    def add(self, replica: str, counter: str, window: int, member: str, now: float) -> None:
         """Add a member to a window. Unless that changes the window's sketch, write no row."""
         if not self.salts:
             self._table.write(replica, Salt(int(now), self._new_salt()), 1)
         text = f"{min(self.salts).text}{member}".encode(errors="surrogatepass")
         new = int.from_bytes(hashlib.blake2b(text, digest_size=HASH_BYTES).digest(), "big")
-        if _insert(self._sketch(name.counter, window), new):
-            shard, old = self._find_open_shard(replica, name.counter, window)
+        if _insert(self._sketch(counter, window), new):
+            shard, old = self._find_open_shard(replica, counter, window)
             amounts = blocks.add(old, window, 1)._replace(hashes=array("q", [*old.hashes, new]))
             self._table.write(replica, shard, amounts)
         else:
-            self._table.issue_seq(replica)  # or else a write's id would tell which hashes are small
+            self._table.issue_seq(replica)  # or gaps in the ids would reveal which hashes are small
 
     def _find_open_shard(self, replica: str, counter: str, window: int) -> tuple[Shard, Amounts]:
         for shard, amounts in reversed(self._counts.find_block(counter, window).items()):
             has_room = blocks.get(amounts, window) and len(amounts.hashes) < HASHES_PER_SHARD
-            is_unerased = amounts is self._table.rows[shard].value
+            is_unerased = amounts is self._table.rows[shard].value  # a reset would make a copy
             if isinstance(shard, Shard) and shard.replica == replica and has_room and is_unerased:
                 return shard, amounts
         return Shard(counter, blocks.block_of(window), replica, self._table.next_seq), blocks.EMPTY

@@ -69,14 +69,14 @@ class Meta(NamedTuple):
 
 
 @contextmanager
-def explain_errors(path: str, written: str = "") -> Iterator[None]:
+def explain_errors(path: str, output: str = "") -> Iterator[None]:
     """Turn the errors of SQLite, the system and the parsers into a DataFileError."""
     try:
         yield
     except (OSError, sqlite3.Error, TypeError, ValueError) as error:
         if isinstance(error, OSError) or re.search("is full|I/O|locked|open|readonly", str(error)):
             raise DataFileError(
-                f"cannot use {written or path} ({error});"
+                f"cannot use {output or path} ({error});"
                 " check the path, the free space, and this user's permissions"
             ) from None
         raise DataFileError(
@@ -108,7 +108,7 @@ def claim(path: str) -> sqlite3.Connection:
     if not is_new:
         _check_header(path)
     lock_path = Path(f"{os.path.realpath(path)}-lock")
-    lock_path.touch(PRIVATE)  # first, since its longer name is the one that may not fit
+    lock_path.touch(PRIVATE)  # first, so that a name that is too long leaves no data file
     if is_new:
         Path(path).touch(PRIVATE)
         os.chmod(path, PRIVATE)  # in case it existed; SQLite gives its log the same mode
@@ -179,7 +179,7 @@ def back_up(path: str, destination: str) -> None:
         cleanup.callback(partial.unlink, missing_ok=True)
         with connect(path) as db:
             read_meta(db)
-            with explain_errors(path, written=destination):
+            with explain_errors(path, output=destination):
                 partial.touch(PRIVATE)
                 db.execute("VACUUM INTO ?", [str(partial)])
         with connect(str(partial)) as copy:

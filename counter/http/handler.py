@@ -16,7 +16,7 @@ from counter.http.exchange import BLOCK_BYTES, HttpRequest, Response
 
 MAX_BODY_BYTES = 64 * 1024  # from a client; a peer's body is a stream, with a limit on its lines
 STREAM_PAUSE_S = 0.1
-MAX_PAUSES_PER_S = 1000  # for all streams together, so that many idle ones cost little
+MAX_POLLS_PER_S = 1000  # for all streams together, so that many idle ones cost little
 
 PEER_PREFIX = "/internal/"
 PROBES = {"/healthz", "/readyz", "/metrics"}  # like peers, these may use the reserved connections
@@ -62,7 +62,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         if b"\r\n\r\n" not in arrived:
             if arrived.startswith(TLS_HANDSHAKE):
                 raise Invalid("this port speaks HTTP, not HTTPS")
-            self._table.wait(self.connection, CLIENT_TIMEOUT_S)  # for the rest of the head
+            self._table.mark_waiting(self.connection, CLIENT_TIMEOUT_S)  # for the rest of the head
         line = self.rfile.readline(exchange.MAX_LINE_BYTES + 1)
         if line == b"\r\n":  # some clients send one after a body
             line = self.rfile.readline(exchange.MAX_LINE_BYTES + 1)
@@ -77,7 +77,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         else:
             if length != 0:
                 request.body = b"".join(self._read_body(request, length, MAX_BODY_BYTES))
-            self._table.work(self.connection, is_for_client=request.target not in PROBES)
+            self._table.mark_working(self.connection, is_for_client=request.target not in PROBES)
             response = self._serve_client(request)
         if isinstance(response.body, bytes):
             self._send_whole(request, response, response.body)
@@ -88,22 +88,22 @@ class RequestHandler(BaseHTTPRequestHandler):
     def _read_body(self, request: HttpRequest, length: int | None, limit: float) -> Iterator[bytes]:
         """Yield the body in blocks. After the last one, the connection counts as working."""
         blocks = exchange.read_body(self.rfile, length, limit)
-        self._table.wait(self.connection, CLIENT_TIMEOUT_S)
+        self._table.mark_waiting(self.connection, CLIENT_TIMEOUT_S)
         if length != 0 and request.headers.get("expect", "").lower() == "100-continue":
             self.connection.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
         received = 0
         for block in blocks:
             received += len(block)
-            if received >= BLOCK_BYTES:  # a trickle of chunks earns no time
+            if received >= BLOCK_BYTES:  # only a full block extends the deadline
                 received = 0
-                self._table.wait(self.connection, CLIENT_TIMEOUT_S)
+                self._table.mark_waiting(self.connection, CLIENT_TIMEOUT_S)
             yield block
-        self._table.work(self.connection)
+        self._table.mark_working(self.connection)
 
     def _linger(self) -> None:
         """Discard input for a moment. Closing with unread input could lose the response."""
         self.connection.shutdown(socket.SHUT_WR)
-        self._table.wait(self.connection, LINGER_S)
+        self._table.mark_waiting(self.connection, LINGER_S)
         while self.connection.recv(BLOCK_BYTES):
             pass
 
@@ -127,11 +127,11 @@ class RequestHandler(BaseHTTPRequestHandler):
         self._send(exchange.format_head(response, f"Connection: close\r\n{framing}"))
         if request.method == "HEAD":
             return
-        self._table.work(self.connection)
+        self._table.mark_working(self.connection)
         for piece in body:
             if piece:
                 self._send(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
-                self._table.work(self.connection)
+                self._table.mark_working(self.connection)
             elif not self._pause():
                 return
         if is_chunked:
@@ -139,7 +139,7 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def _pause(self) -> bool:
         """Wait for a moment. Return False at once if the client hangs up or speaks out of turn."""
-        self.connection.settimeout(max(STREAM_PAUSE_S, len(self._table.streams) / MAX_PAUSES_PER_S))
+        self.connection.settimeout(max(STREAM_PAUSE_S, len(self._table.streams) / MAX_POLLS_PER_S))
         try:
             self.connection.recv(BLOCK_BYTES)
             return False
@@ -150,5 +150,5 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def _send(self, data: bytes) -> None:
         for start in range(0, len(data), BLOCK_BYTES):
-            self._table.wait(self.connection, CLIENT_TIMEOUT_S)
+            self._table.mark_waiting(self.connection, CLIENT_TIMEOUT_S)
             self.connection.sendall(data[start : start + BLOCK_BYTES])

@@ -32,7 +32,7 @@ MAX_KEEP = 4000
 MAX_KEEP_RULES = 100  # of one node; every heartbeat has the rules of all
 # By unit. 400 days are enough to compare a month with the same month a year earlier.
 DEFAULT_KEEP = {"s": 10, "m": 60, "h": 168, "d": 400, "w": 106, "mo": 36}
-# The client's rate limiter has a counter for each caller, and needs only the previous window.
+# The Python client's rate limiter makes a counter per caller, and needs only the previous window.
 LIMITER_PREFIX, LIMITER_KEEP = "limits:", 1
 
 RULE = re.compile("([^@]{0,256})@([^=]{1,16})=([0-9]{1,4})")
@@ -69,7 +69,8 @@ class Calendar:
             raise ValueError(
                 "expected a time zone such as Europe/Berlin; if it is one, run: pip install tzdata"
             ) from None
-        self._cached_window_at = lru_cache(maxsize=64)(self._window_at)
+        self._cached_window_at = lru_cache(maxsize=64)(self._window_at)  # each increment needs it
+        self.label = lru_cache(maxsize=2 * MAX_KEEP)(self._label)  # and each row of an export this
 
     def window_at(self, width: Width, time: float) -> int:
         """Return the window that contains a time."""
@@ -85,7 +86,7 @@ class Calendar:
             return (day - FIRST_MONDAY).days // 7 // width.size
         return ((day.year - EPOCH.year) * 12 + day.month - 1) // width.size
 
-    def window_of(self, width: Width, span: Span) -> int:
+    def window_of_span(self, width: Width, span: Span) -> int:
         """Return the window that contains all of a span, or raise Invalid if none does."""
         window = self.window_at(width, span.first)
         if window != self.window_at(width, span.last):
@@ -106,7 +107,7 @@ class Calendar:
             day = date(EPOCH.year + units // 12, units % 12 + 1, 1)
         return int(datetime(day.year, day.month, day.day, tzinfo=self.zone).timestamp())
 
-    def label(self, width: Width, window: int) -> str:
+    def _label(self, width: Width, window: int) -> str:
         """Return the start of a window, formatted as by format_time()."""
         return self.format_time(self.start_of(width, window))
 

@@ -17,15 +17,15 @@ def resolve_seed(*addresses):
 def test_a_seed_is_silent_until_all_of_its_addresses_have_responded():
     seeds = resolve_seed("h1:1", "h2:1")
     seeds.record_outcome("h1:1", error=None)
-    assert list(seeds.silent()) == ["h2:1"]
+    assert list(seeds.missing()) == ["h2:1"]
     seeds.record_outcome("h2:1", error=None)
-    assert seeds.silent() == {}
+    assert seeds.missing() == {}
 
 
 def test_a_seed_without_an_address_is_silent():
     seeds = Seeds(["later:1"])
     seeds.record_outcome("later:1", TIMEOUT)
-    assert seeds.silent() == {"later:1": TIMEOUT}
+    assert seeds.missing() == {"later:1": TIMEOUT}
 
 
 def test_a_response_outlasts_later_failures_and_lookups():
@@ -33,21 +33,21 @@ def test_a_response_outlasts_later_failures_and_lookups():
     seeds.record_outcome("h1:1", error=None)
     seeds.record_outcome("h1:1", TIMEOUT)
     seeds.set_addresses("seed:1", ["h1:1"])
-    assert seeds.silent() == {}
+    assert seeds.missing() == {}
 
 
 def test_an_address_that_dns_no_longer_returns_is_not_waited_for():
     seeds = resolve_seed("h1:1")
     seeds.set_addresses("seed:1", ["h2:1"])
     seeds.record_outcome("h1:1", TIMEOUT)
-    assert list(seeds.silent()) == ["h2:1"]
+    assert list(seeds.missing()) == ["h2:1"]
 
 
 @pytest.mark.parametrize("listening", ["127.0.0.1:1", "[::1]:1"])
 def test_one_address_family_of_a_dual_stack_seed_is_enough(listening):
     seeds = resolve_seed("127.0.0.1:1", "[::1]:1")
     seeds.record_outcome(listening, error=None)
-    assert seeds.silent() == {}
+    assert seeds.missing() == {}
 
 
 def test_a_refusal_stands_until_the_seed_responds():
@@ -55,6 +55,6 @@ def test_a_refusal_stands_until_the_seed_responds():
     seeds, refusal = Seeds(["h1:1"]), PeerRefused("wrong secret")
     for error in refusal, PeerError("connection refused"):
         seeds.record_outcome("h1:1", error)
-    assert seeds.silent() == {"h1:1": refusal}
+    assert seeds.missing() == {"h1:1": refusal}
     seeds.record_outcome("h1:1", error=None)
-    assert seeds.silent() == {}
+    assert seeds.missing() == {}

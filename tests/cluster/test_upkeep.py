@@ -216,11 +216,11 @@ def test_a_minority_expires_windows_only_when_it_is_half_full(max_windows, is_fr
 
 def test_a_partition_that_heals_in_the_middle_of_expiry_frees_nothing(monkeypatch):
     scene = Scene()
-    scene.peers.raise_beat(silent_seeds=1)
+    scene.peers.renew_entry(missing_seeds=1)
 
     def heal(_time):
         scene.add_peer(keep=["@1s=500"])
-        scene.peers.raise_beat(silent_seeds=0)
+        scene.peers.renew_entry(missing_seeds=0)
 
     monkeypatch.setattr(scene.store.collector, "set_cluster_time", heal)
     assert not scene.is_old_window_freed()

@@ -54,9 +54,9 @@ def test_every_time_is_in_its_window(zone, width):
 def test_a_span_must_lie_in_one_window():
     calendar, start = Calendar("UTC"), unix_time("2026-12-24T00:00")
     day = Span(start, start + 86_399)
-    assert calendar.window_of(DAY, day) == calendar.window_at(DAY, start)
+    assert calendar.window_of_span(DAY, day) == calendar.window_at(DAY, start)
     with pytest.raises(Invalid, match="several windows of 1h"):
-        calendar.window_of(parse_width("1h"), day)
+        calendar.window_of_span(parse_width("1h"), day)
 
 
 @pytest.mark.parametrize("width", ["1s", "366d", "52w", "1mo", "12mo"])

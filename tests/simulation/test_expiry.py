@@ -762,7 +762,7 @@ def test_a_late_message_does_not_give_a_stray_a_second_vote(network, disks, path
     network.run(2 * 60 + FREED_WITHIN_S)
     stray = restart(network, stray, ["h1:1"])
     network.run(3)
-    stray.peers.raise_beat()
+    stray.peers.renew_entry()
     late = stray.app.replicator.new_message(receiver=node.id, since=node.store.vector())
     network.kill(stray.address)
     network.cut_links = {("h1:1", "h9:1")}
@@ -867,7 +867,7 @@ def test_a_stray_does_not_take_its_own_old_heartbeat_for_consent(network, disks)
     for node in member, stray:
         node.increment("visits@1m", 7)
     network.run(3)
-    stray.peers.raise_beat(address=stray.address)
+    stray.peers.renew_entry(address=stray.address)
     heartbeat = stray.app.replicator.new_message()
     network.kill("s1:1")
     stray = network.start("s2:1", file=stray.release_file())

@@ -67,9 +67,9 @@ CAUGHT_BY_SCHEDULES = {
         (Lifecycle._find_obstacle, "self.peers.has_full_copy", "True"),
         (1, "a node is ready without the counts"),
     ),
-    "cluster 3: a node raises the beats of others": (
-        (PeerTable.members, "_replace(", "_replace(beat=peer.member.beat + 1, "),
-        (0, "a third node raised a beat"),
+    "cluster 3: a node raises the heartbeats of others": (
+        (PeerTable.members, "_replace(", "_replace(heartbeat=peer.member.heartbeat + 1, "),
+        (0, "a third node raised a heartbeat"),
     ),
     "any peer counts as an ack": (
         (Replicator.wait_for_acks, "write_id.is_in(peer.vector)", "True"),
@@ -139,7 +139,7 @@ CAUGHT_BY_SCENARIOS = {
         expiry.test_a_key_outlasts_the_skew_of_a_new_node,
     ),
     "a full node waits for the slowest clock": (
-        (Upkeep.expire, "expire_keys(now)", "expire_keys(min(votes))"),
+        (Upkeep.expire, "expire_keys(cluster_time)", "expire_keys(min(voter_times))"),
         expiry.test_keys_stay_within_the_limit_although_one_clock_is_a_day_behind,
     ),
     # Windows
@@ -160,19 +160,19 @@ CAUGHT_BY_SCENARIOS = {
         clocks.test_a_fast_clock_expires_nothing_while_the_other_node_restarts,
     ),
     "each restart gives a clock another vote": (
-        (PeerView.voters, "peer.last_response_at >= moment", "True"),
+        (PeerView.voters, "peer.last_response_at >= newest_met_at", "True"),
         expiry.test_crashed_fast_clocks_do_not_make_a_full_node_drop_live_records,
     ),
     "the fastest clock decides": (
-        (Upkeep.expire, "earliest = min(", "earliest = max("),
+        (Upkeep.expire, "slowest_time = min(", "slowest_time = max("),
         partial(clocks.test_a_fast_clock_expires_nothing, is_cut_off=False),
     ),
     "a minority of the clocks is enough": (
-        (Upkeep.expire, "len(votes) > unknown_clocks", "True"),
+        (Upkeep.expire, "len(voter_times) > unknown_clocks", "True"),
         clocks.test_a_fast_clock_expires_nothing_without_the_clocks_of_a_majority,
     ),
     "a minority expires windows": (
-        (Upkeep._is_cut_off, "is_minority and", "False and"),
+        (Upkeep._must_wait_for_others, "is_minority and", "False and"),
         expiry.test_keep_can_be_raised_while_a_member_is_cut_off,
     ),
     "a jump of the clock is believed at once": (
