@@ -68,7 +68,7 @@ class Grant:
         return None
 
     def readable_under(self, prefix: str) -> tuple[str, ...]:
-        """Intersect a prefix with the readable ones. Of two that overlap, that is the longer."""
+        """Narrow a prefix to what the caller may read: views/ may become views/acme/."""
         overlapping = (own for own in self.read if own.startswith(prefix) or prefix.startswith(own))
         return tuple(max(own, prefix, key=len) for own in overlapping)
 

@@ -98,7 +98,7 @@ class Lifecycle:
         1. all the counts of a fully caught-up peer      briefly, for spare replicas and clocks
         2. a peer with counts that it has yet to fetch   for as long as that takes
         3. a seed with another secret or other settings  until that changes
-        4. nothing from a peer, a seed or a peer's seed  for --join-timeout since 2. last applied
+        4. nothing from a peer, a seed or a peer's seed  for --join-timeout, which case 2 restarts
         5. none of these, so the cluster may be new      for one round of other nodes' seeds
         """
         seed_errors = self.seeds.missing().values()  # read first: a seed that responds joins peers
@@ -142,7 +142,7 @@ class Lifecycle:
     # What a request may require
 
     def is_joining(self) -> bool:
-        """Return whether this node may lack counts. Just after its start, block until it joins."""
+        """Return whether this node may lack counts. Block first, until HOLD_S after its start."""
         if not self.peers.has_joined:
             self.progress.wait_until(lambda: self.peers.has_joined, HOLD_S - self.uptime_s)
         return not self.peers.has_joined
@@ -225,8 +225,8 @@ class Lifecycle:
         if not is_confirmed:
             lag = min(estimate_lag(each, target=vector) for each in staying or [{}])
             log.warning("stopping before the peers have confirmed all counts: increments=%d", lag)
-        may_have_only_copy = self.config.data and not (is_confirmed and staying)
-        if not may_have_only_copy:  # otherwise seem to crash, so that peers wait for our return
+        is_safe_elsewhere = is_confirmed and staying
+        if is_safe_elsewhere or not self.config.data:  # or else seem dead, so peers await our file
             self.gossip.leave(LEAVE_TIMEOUT_S)
 
     def _wait_for_peers_to_have(self, vector: Vector) -> bool:

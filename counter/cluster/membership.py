@@ -124,14 +124,14 @@ class PeerView:
     def voters(self) -> list[Peer]:
         """Return the peers that count towards a majority, with each machine only once.
 
-        A machine that crashes and restarts is known under two ids. Only the newer one can have
-        responded since we met our newest peer, so that is the test.
+        If B crashes and returns as B2, we know both ids. But B has not responded since we first
+        met B2. So the voters are the peers that have responded since we met the newest one.
         """
         newest_met_at = max((peer.first_response_at for peer in self._peers.values()), default=0)
         return [peer for peer in self.known() if peer.last_response_at >= newest_met_at]
 
     def outnumber(self, nodes: int) -> bool:
-        """Return whether this node and its voters together are more than so many other nodes."""
+        """Return whether this node and its voters together outnumber a given number of nodes."""
         return 1 + len(self.voters()) > nodes
 
     def known_or_restarting(self) -> list[Peer]:
@@ -162,8 +162,8 @@ class PeerView:
 class Seeds:
     """The addresses that each seed stands for, and what came of contacting them. Thread-safe.
 
-    A seed that has never responded is *missing*. The rest of the cluster may be behind it, so a
-    node with missing seeds deletes no windows, and its peers do not take its counts for complete.
+    A seed that has never responded is *missing*. The rest of the cluster may be behind it, so
+    until a node outnumbers its missing seeds, it writes no cutoffs and joining peers wait for it.
     """
 
     def __init__(self, names: Iterable[str]) -> None:
@@ -193,11 +193,12 @@ class Seeds:
         One name may stand for many nodes, including this one, so all of them have to respond.
         If it has both IPv4 and IPv6 addresses, as localhost does, either family is enough.
         """
-        missing: Outcomes = {}
+        missing = {}
         with self._lock:
             for outcomes in self._outcomes.values():
-                ipv6 = {address: error for address, error in outcomes.items() if address[0] == "["}
                 ipv4 = {address: error for address, error in outcomes.items() if address[0] != "["}
-                if all(any(family.values()) for family in (ipv4, ipv6) if family):
-                    missing |= ipv4 or ipv6  # just one family, so that each node is listed once
-        return {address: error for address, error in missing.items() if error}
+                ipv6 = {address: error for address, error in outcomes.items() if address[0] == "["}
+                has_responded = any(set(family.values()) == {None} for family in (ipv4, ipv6))
+                if not has_responded:  # list just one family, so that each node appears once
+                    missing.update({a: error for a, error in (ipv4 or ipv6).items() if error})
+        return missing

@@ -61,7 +61,7 @@ class Member(NamedTuple):
     has_left: bool = False
     silent_s: float = 0.0  # the age of this entry when it was sent
     keep: Keep = ()
-    missing_seeds: int = 0  # how many have never responded to it; 0 if they are a minority
+    missing_seeds: int = 0  # 0 once it has a full copy and outnumbers them; see Seeds
 
     def is_newer_than(self, other: "Member") -> bool:
         """Compare two entries of one member. At the same heartbeat, having left is newer."""

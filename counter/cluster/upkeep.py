@@ -94,7 +94,7 @@ class Upkeep:
 
         self.store.collector.set_cluster_time(cluster_time)
         if self.store.usage().idempotency_keys >= self.config.max_idempotency_keys:
-            self.store.collector.expire_keys(cluster_time)  # the exception above
+            self.store.collector.expire_keys(cluster_time)  # without waiting for any member
 
         # Most clocks are right. So if we know more of them than we lack, we know a right one.
         unknown_clocks = sum(peer.clock_offset is None for peer in members)

@@ -36,7 +36,7 @@ class Cutoffs:
         return range(first, current + 1)  # which is empty if this node's clock has gone back
 
     def first_intact(self, prefix: str) -> dict[Width, int]:
-        """Return, by width, the latest cutoff that affects any counter with this prefix."""
+        """Return, by width, the first window that no counter with this prefix has lost."""
         firsts: dict[Width, int] = {}
         for cutoff, window in self._first_windows.items():
             if cutoff.scope.includes(prefix) or cutoff.scope.prefix.startswith(prefix):

@@ -70,7 +70,7 @@ class Calendar:
                 "expected a time zone such as Europe/Berlin; if it is one, run: pip install tzdata"
             ) from None
         self._cached_window_at = lru_cache(maxsize=64)(self._window_at)  # each increment needs it
-        self.label = lru_cache(maxsize=2 * MAX_KEEP)(self._label)  # and each row of an export this
+        self.label = lru_cache(maxsize=2 * MAX_KEEP)(self._label)  # each row of an export needs it
 
     def window_at(self, width: Width, time: float) -> int:
         """Return the window that contains a time."""

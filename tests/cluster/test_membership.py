@@ -14,7 +14,7 @@ def resolve_seed(*addresses):
     return seeds
 
 
-def test_a_seed_is_silent_until_all_of_its_addresses_have_responded():
+def test_a_seed_is_missing_until_all_of_its_addresses_have_responded():
     seeds = resolve_seed("h1:1", "h2:1")
     seeds.record_outcome("h1:1", error=None)
     assert list(seeds.missing()) == ["h2:1"]
@@ -22,7 +22,7 @@ def test_a_seed_is_silent_until_all_of_its_addresses_have_responded():
     assert seeds.missing() == {}
 
 
-def test_a_seed_without_an_address_is_silent():
+def test_a_seed_without_an_address_is_missing():
     seeds = Seeds(["later:1"])
     seeds.record_outcome("later:1", TIMEOUT)
     assert seeds.missing() == {"later:1": TIMEOUT}
@@ -58,3 +58,12 @@ def test_a_refusal_stands_until_the_seed_responds():
     assert seeds.missing() == {"h1:1": refusal}
     seeds.record_outcome("h1:1", error=None)
     assert seeds.missing() == {}
+
+
+def test_a_response_under_one_name_does_not_hide_a_refusal_under_another():
+    seeds, refusal = Seeds(["a:1", "b:1"]), PeerRefused("wrong secret")
+    seeds.set_addresses("b:1", ["h1:1", "h2:1"])
+    seeds.record_outcome("h1:1", error=None)
+    seeds.set_addresses("a:1", ["h1:1"])
+    seeds.record_outcome("h1:1", refusal)
+    assert seeds.missing()["h1:1"] is refusal
