@@ -2,8 +2,12 @@
 
 import itertools
 
+from counter.config import Config
+from counter.crdt.blocks import WINDOWS_PER_BLOCK
 from counter.crdt.idempotency import NO_QUOTA, Key
 from counter.errors import Reason, Rejected
+from counter.model.windows import DEFAULT_KEEP
+from counter.store.limits import PUBLIC_FRACTION
 from tests.helpers import (
     HOUR,
     NOW,
@@ -119,7 +123,7 @@ def test_a_tenant_gets_the_room_of_its_expired_keys_although_the_node_is_not_ful
 
 def test_rows_that_await_garbage_collection_count_toward_the_limit_on_windows(monkeypatch):
     monkeypatch.setattr("counter.store.state.FREE_ROWS", 0)
-    store = new_store(max_windows=100)
+    store = new_store(max_windows=200)
     add(store, "stays")
     for number in range(10):
         add(store, f"job/{number}")
@@ -135,7 +139,7 @@ def test_rows_that_await_garbage_collection_count_toward_the_limit_on_windows(mo
 
 def test_counters_that_have_ended_cannot_take_more_rows_than_the_windows_allow(monkeypatch):
     monkeypatch.setattr("counter.store.state.FREE_ROWS", 0)
-    store = new_store(max_counters=1, max_windows=50)
+    store = new_store(max_counters=1, max_windows=100)
     with rejected(Reason.WINDOWS_FULL):
         for second in range(0, 100, 2):
             add(store, f"caller/{second}@1s", now=NOW + second)
@@ -144,10 +148,10 @@ def test_counters_that_have_ended_cannot_take_more_rows_than_the_windows_allow(m
 
 def test_deleting_names_that_do_not_exist_cannot_overfill_a_node(monkeypatch):
     monkeypatch.setattr("counter.store.state.FREE_ROWS", 0)
-    store = new_store(max_windows=100)
+    store = new_store(max_windows=200)
     for number in range(100):
         delete(store, f"job/{number}")
-    assert store.usage().windows <= 110
+    assert store.usage().windows <= 220
 
 
 def test_a_retry_is_rejected_if_its_record_was_freed_while_it_waited_for_the_lock():
@@ -177,3 +181,8 @@ def test_no_record_is_freed_by_a_time_that_a_waiting_retry_is_not_judged_by():
     store.collector.set_cluster_time(NOW)
     store.collector.expire_keys(before=NOW + 120)
     assert add(store, "a", key=key).is_replay
+
+
+def test_three_nodes_can_keep_5000_daily_counters_with_the_default_options():
+    nodes, counters, days = 3, 5000, DEFAULT_KEEP["d"] + WINDOWS_PER_BLOCK  # blocks expire whole
+    assert nodes * counters * days < PUBLIC_FRACTION * Config().max_windows
