@@ -84,7 +84,7 @@ def _parse_entries(
                 grant.require(grant.may_write(name), f"change {text}")
             at = default_at if time is None else parse_time("the time", str(time), zone)
             if type(value) is int and abs(value) <= MAX_AMOUNT:
-                entry = writer.new_entry(name, value, at, now)
+                entry = writer.new_entry(name, value, now, at)
             else:
                 entry = writer.parse_entry(name, _to_options(value, is_reset), at, now)
             if is_reset and at:
