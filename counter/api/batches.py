@@ -62,7 +62,7 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
         writer.store.check(write)
         return json_response(fields)
 
-    result = writer.apply(write, request.query)
+    result = writer.apply(write, writer.parse_concern(request.query))
     names = [entry.name.text for entry in write.entries]
     counts = dict(zip(names, result.counts, strict=True))
     fields |= {"counts": counts, **describe_accuracy(counts.items())}
