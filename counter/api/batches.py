@@ -17,7 +17,7 @@ object with bounds. If one count would leave its bounds at this node, then no en
 
 from counter.api.params import MAX_AMOUNT, MAX_BATCH, Query, parse_json, parse_time
 from counter.api.reads import describe_accuracy
-from counter.api.router import Monitor, Request
+from counter.api.router import Request
 from counter.api.writes import CHANGE, CONCERN, Writer, render_result, require_windows
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
@@ -30,7 +30,7 @@ BATCH = ("at", "mode", "dry_run", *CONCERN)  # its query parameters
 Item = tuple[str, object, object]  # the name, time and value of an entry, before they are checked
 
 
-def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
+def write_batch(writer: Writer, request: Request) -> Response:
     """POST /increments: add to several counters, or set them."""
     is_reset = request.query.choice("mode", "add", "set") == "set"
     is_dry_run = request.query.flag("dry_run")
@@ -54,7 +54,7 @@ def write_batch(writer: Writer, monitor: Monitor, request: Request) -> Response:
         for position, rejection in writer.store.find_rejections(write).items():
             rejections[numbers[position]] = rejection
             if not is_dry_run:
-                monitor.record_rejection(rejection)
+                writer.monitor.record_rejection(rejection)
         write.entries = [entry for number, entry in entries.items() if number not in rejections]
         in_order = sorted(rejections.items())
         fields["rejected"] = [{"entry": n, **describe_problem(error)} for n, error in in_order]
@@ -73,7 +73,7 @@ def _parse_entries(
     writer: Writer, request: Request, now: float, *, is_reset: bool
 ) -> tuple[dict[int, Entry], dict[int, Rejected]]:
     """Return the valid entries and the rejected ones, each by their number in the body."""
-    grant, zone = request.grant, writer.calendar.zone
+    grant, zone = request.grant, writer.store.calendar.zone
     default_at, may_write_all = request.query.time("at", zone), "" in grant.write
     entries: dict[int, Entry] = {}
     rejections: dict[int, Rejected] = {}
@@ -88,7 +88,7 @@ def _parse_entries(
             else:
                 entry = writer.parse_entry(name, _to_options(value, is_reset), at, now)
             if is_reset and at:
-                _require_whole_window(entry, at, writer.calendar)
+                _require_whole_window(entry, at, writer.store.calendar)
             entries[number] = entry
         except Invalid as error:
             rejections[number] = Invalid(f"{text!r}: {error.detail}")
