@@ -9,6 +9,7 @@ two widths never share a group. Names that are too short for `by` get a group of
 
 import re
 from collections import defaultdict
+from collections.abc import Iterable
 
 from counter.errors import Invalid
 from counter.model.names import parse_name
@@ -30,7 +31,7 @@ def compile_pattern(text: str) -> re.Pattern[str]:
     return re.compile(regex + rest + (f"@{width}" if at_sign else "(@.*)?"))
 
 
-def group(snapshots: list[Snapshot], pattern: str, by: str) -> list[tuple[str, list[Snapshot]]]:
+def group(counters: Iterable[Snapshot], pattern: str, by: str) -> list[tuple[str, list[Snapshot]]]:
     """Group the counters that match a pattern by some segments, such as "2,3". Raises Invalid."""
     if not POSITIONS.fullmatch(by):
         raise Invalid("by takes the positions of segments, counted from 1, such as 2 or 2,3")
@@ -38,7 +39,7 @@ def group(snapshots: list[Snapshot], pattern: str, by: str) -> list[tuple[str, l
     template = pattern.partition("@")[0].split("/")
     template += ["*"] * (max(positions) + 1 - len(template))
     groups = defaultdict(list)
-    for snapshot in snapshots:
+    for snapshot in counters:
         base, at_sign, width = snapshot.counter.partition("@")
         actual = base.split("/")
         key = [actual[n] if n in positions else t for n, t in enumerate(template[: len(actual)])]
