@@ -18,13 +18,13 @@ from counter.model.windows import Calendar, Policy, windows_to_keep
 
 
 class Cutoffs:
-    """The cutoffs in the table, together with this node's policy. Not thread-safe."""
+    """The cutoffs in the table, together with this node's policy. Reading them needs no lock."""
 
     def __init__(self, table: Table, calendar: Calendar, policy: Policy) -> None:
         self._table = table
         self._calendar = calendar
         self._policy = policy
-        self._first_windows: dict[Cutoff, int] = {}  # never modified, so copies stay as they are
+        self._first_windows: dict[Cutoff, int] = {}  # replaced as a whole, and never modified
 
     def kept(self, counter: str, width: Width, now: float) -> range:
         """Return the windows of a counter that can be read, up to the current one."""
