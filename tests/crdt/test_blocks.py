@@ -30,7 +30,7 @@ def test_zero_differs_from_never_written():
     amounts = blocks.add(new_amounts({1: 3}), FIRST + 1, -3)
     windows = range(FIRST, FIRST + 3)
     assert [blocks.get(amounts, window) for window in windows] == [None, 0, None]
-    totals = [blocks.total(range(window, window + 1), BLOCK, [amounts]) for window in windows]
+    totals = [blocks.total({BLOCK: [amounts]}, range(window, window + 1)) for window in windows]
     assert totals == [None, 0, None]
 
 
@@ -46,5 +46,5 @@ def test_shards_add_up_window_by_window():
 
 def test_a_period_may_begin_and_end_outside_the_block():
     shards = [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})]
-    assert blocks.total(range(FIRST + 1, FIRST + 3), BLOCK, shards) == 6
-    assert blocks.total(range(FIRST - 1, FIRST + 99), BLOCK, shards) == 15
+    assert blocks.total({BLOCK: shards}, range(FIRST + 1, FIRST + 3)) == 6
+    assert blocks.total({BLOCK: shards}, range(FIRST - 1, FIRST + 99)) == 15
