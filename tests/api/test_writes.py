@@ -1,6 +1,7 @@
 """Requests that change counters: POST /increment, POST /increments and POST /reset."""
 
 import uuid
+from urllib.parse import quote
 
 import pytest
 
@@ -10,6 +11,16 @@ MAX_AMOUNT = 2**53 - 1
 
 
 # One counter.
+
+
+@pytest.mark.parametrize("name", ["visits", "visits@60m", 'say "é"\\😀'])
+def test_a_plain_increment_responds_like_one_with_options(clock, node, name):
+    path = f"/increment/{quote(name)}"
+    node.post(path)
+    plain, with_option = node.post(path), node.post(f"{path}?amount=1")
+    assert plain.json() == {"id": plain.json()["id"], "name": name, "count": 2}
+    assert plain.headers == with_option.headers
+    assert plain.text[44:].replace("2}", "3}") == with_option.text[44:]  # all that follows the id
 
 
 def test_counts_do_not_overflow(clock, node):

@@ -167,12 +167,22 @@ class Schedule:
         if at and at < self.now - 60:
             return  # its window may have expired
         amount = self.new_amount()
+        if amount == 1 and key is None and at is None:
+            self.add_one(node, counters[0])
+            return
         write = new_write(node.store, dict.fromkeys(counters, amount), now=self.now, at=at)
         write.key = key and Key(key, "same", ttl_s=10_000)
         result = node.store.apply(write)
         assert result.is_replay == any(key and op.key == key for op in node.operations)
         if not result.is_replay:
             node.operations |= {Operation(result.id, targets_of(write), amount, key)}
+
+    def add_one(self, node, counter):
+        write = new_write(node.store, {counter: 1}, now=self.now)
+        [entry] = write.entries
+        write_id, count = node.store.increment(entry.name, now=self.now)
+        assert count == node.store.count(entry.name, entry.window)
+        node.operations |= {Operation(write_id, targets_of(write), 1)}
 
     def reset(self, node, other):
         value = self.random.choice([0, self.new_amount()])

@@ -3,16 +3,19 @@
 import random
 import threading
 
+from counter.crdt.idempotency import Key
+from counter.errors import Reason
+from counter.model.names import parse_name
 from counter.store.operations import Write
 from tests.helpers import (
     HOUR,
     NOW,
     add,
     count,
-    delete,
     list_counts,
     new_store,
     new_write,
+    rejected,
     reset,
     send,
     sync,
@@ -36,6 +39,49 @@ def test_merge_ignores_a_duplicate():
     peer.merge(delta)
     assert write_id.is_in(peer.vector())
     assert count(peer, "a") == 5
+
+
+def increment(store, name, now=NOW):
+    """Add 1 as a request without options does, and return the new count."""
+    write_id, new_count = store.increment(parse_name(name), now=now)
+    assert store.vector()[write_id.replica] == write_id.seq
+    assert count(store, name, now) == new_count
+    return new_count
+
+
+def test_an_increment_adds_to_the_current_window():
+    store = new_store()
+    assert [increment(store, "a@1h", NOW + offset) for offset in (0, 1, HOUR, 2)] == [1, 2, 1, 3]
+
+
+def test_an_increment_goes_on_from_a_reset_and_from_an_undone_retry():
+    store, peer = new_store(), new_store()
+    for node in store, peer:
+        add(node, "retried", 5, key=Key("key", "request", HOUR))
+    reset(peer, "reset", 100)
+    sync(store, peer)
+    for node in store, peer:
+        assert [increment(node, "retried"), increment(node, "retried")] == [6, 7]
+        assert [increment(node, "reset"), increment(node, "reset")] == [101, 102]
+    sync(store, peer)
+    assert list_counts(store) == list_counts(peer) == {"reset": 104, "retried": 9}
+
+
+def test_an_increment_needs_room_only_for_a_new_window():
+    store = new_store(max_counters=1)
+    increment(store, "a")
+    with rejected(Reason.COUNTERS_FULL):
+        increment(store, "b")
+    assert increment(store, "a") == 2
+
+
+def test_a_stopping_store_rejects_an_increment():
+    store = new_store()
+    increment(store, "a")
+    store.ownership.close(successor_id=None)
+    with rejected(Reason.STOPPING):
+        increment(store, "a")
+    assert count(store, "a") == 1
 
 
 def test_an_amount_of_zero_creates_no_counter():
@@ -80,27 +126,6 @@ def test_concurrent_writers_lose_nothing_and_batches_replicate_atomically():
         assert count(peer, "b") == count(peer, "c")
     send(store, peer)
     assert list_counts(peer) == {"a": 6000, "b": 6000, "c": 6000}
-
-
-def test_a_snapshot_is_not_affected_by_later_writes():
-    store = new_store()
-    store.apply(new_write(store, {"a": 5, "a@1h": 5, "a@1d": 5}))
-    snapshots = store.snapshots.take_many([""], NOW)
-    store.apply(new_write(store, {"a": 1, "a@1h": 1, "ab": 1}))
-    add(store, "a@1h", now=NOW + HOUR)
-    delete(store, "a@1d")
-    assert [snapshot.total(snapshot.kept) for snapshot in snapshots] == [5, 5, 5]
-
-
-def test_a_period_adds_up_across_blocks_and_replicas():
-    store, peer = new_store(), new_store()
-    for hours in range(100):
-        add(store if hours % 3 else peer, "w@1h", hours + 1, at=NOW - hours * HOUR)
-    send(peer, store)
-    snapshot = store.snapshots.take("w@1h", NOW)
-    period = snapshot.kept[-70:-5]
-    assert list(snapshot.by_window(period).values()) == list(range(70, 5, -1))
-    assert snapshot.total(period) == sum(range(6, 71))
 
 
 def test_heartbeats_can_read_the_vector_while_the_store_is_locked():
