@@ -36,7 +36,11 @@ SEEDS_TO_TRY = 50
 # These are caught by a random schedule: its seed, and the start of the failure's message.
 CAUGHT_BY_SCHEDULES = {
     "table 1: a data file makes an owner": (
-        (DataFile.__init__, "store.merge(", "store.ownership._spares += meta.vector; store.merge("),
+        (
+            DataFile.__post_init__,
+            "self.store.merge(",
+            "self.store.ownership._spares += meta.vector; self.store.merge(",
+        ),
         (0, "a replica has two writers"),
     ),
     "table 2: a delta is split": (
