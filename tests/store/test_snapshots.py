@@ -1,6 +1,7 @@
 """Copying counters, adding them up, and leaving time for writes meanwhile."""
 
 import itertools
+import threading
 from unittest.mock import Mock
 
 import pytest
@@ -84,3 +85,24 @@ def test_a_report_pauses_without_the_lock(path, node, sleep):
     assert node.get(path).status_code == 200
     assert len(was_locked) >= 4, "once per counter to take it, and once to add it up"
     assert not any(was_locked)
+
+
+def test_a_report_does_not_take_the_lock_during_the_pause_of_another(sleep):
+    """Or else a few reports would keep it among themselves, and writes would hardly get it."""
+    store, events = new_store(), []
+    add(store, "a")
+    second = threading.Thread(
+        target=store.snapshots.take_many,
+        args=([""], NOW),
+        kwargs={"wanted": lambda _counter: events.append("the second copies")},
+    )
+
+    def give_the_second_a_chance(_seconds):
+        second.start()
+        second.join(timeout=0.2)
+        events.append("the first resumes")
+
+    sleep.side_effect = give_the_second_a_chance
+    store.snapshots.take_many([""], NOW)
+    second.join()
+    assert events == ["the first resumes", "the second copies"]
