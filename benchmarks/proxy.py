@@ -57,7 +57,7 @@ def run_nginx(port: int, nodes: Sequence[Server], folder: Path) -> Iterator[None
     config = (ROOT / "deploy/nginx.conf").read_text().replace("127.0.0.1:8000", f"{HOST}:{port}")
     for placeholder, node in enumerate(nodes, start=8080):
         config = config.replace(f"{HOST}:{placeholder}", f"{HOST}:{node.port}")
-    (folder / "nginx.conf").write_text(config.replace("http {", "http { access_log off;"))
+    (folder / "nginx.conf").write_text(config)
     command = ["nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "errors"]
     with subprocess.Popen([*command, "-g", "daemon off; pid pid;"]) as process:
         try:

@@ -39,7 +39,7 @@ def prepare_nginx(config, folder):
     """Write a configuration that stays inside `folder`, and return the command to run it."""
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     paths = "".join(f"{kind}_temp_path {kind};" for kind in kinds)
-    (folder / "config").write_text(config.replace("http {", f"http {{ access_log off; {paths}"))
+    (folder / "config").write_text(config.replace("http {", f"http {{ {paths}"))
     return ["nginx", "-p", folder, "-c", "config", "-e", "stderr", "-g", "daemon off; pid pid;"]
 
 
