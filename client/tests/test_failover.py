@@ -16,7 +16,8 @@ from counter_client import (
     Unreachable,
 )
 from counter_client.testing import run_node
-from counter_client.transport.node import Node, Request
+from counter_client.transport.messages import Request
+from counter_client.transport.node import Node
 from counter_client.transport.settings import Settings
 from scripted_node import (
     COUNTED,

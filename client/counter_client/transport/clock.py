@@ -1,6 +1,5 @@
-"""Tells the nodes' time, even if this host's clock is wrong."""
+"""An estimate of the cluster's time, which is right even if the local clock is wrong."""
 
-import math
 import time
 
 TOLERANCE_S = 1.0
@@ -8,22 +7,43 @@ CHECK_INTERVAL_S = 60.0
 
 
 class ClusterClock:
-    """This host's clock plus an `offset`, which stays 0 unless a node contradicts it.
+    """The local clock, corrected by the times that nodes report.
 
-    Threads may race to correct it, because any node's time is good enough.
+    The clock needs no lock. If two threads correct it at once, either correction is good enough.
+
+    Attributes:
+        offset: How many seconds the cluster is ahead of the local clock. The offset stays 0
+            until a node's time differs from the local time by more than `TOLERANCE_S`.
     """
 
     def __init__(self) -> None:
         self.offset = 0.0
-        self._checked_at = -math.inf
+        self._checked_at: float | None = None
+
+    def now(self) -> float:
+        """Return the cluster's Unix time."""
+        return time.time() + self.offset
 
     def needs_check(self) -> bool:
-        """Return whether the last check was a while ago, or this host's clock has jumped since."""
+        """Return whether it is time to compare the clock with a node's."""
+        if self._checked_at is None:
+            return True
+
+        # The absolute value also detects a local clock that has been set back.
         return abs(time.time() - self._checked_at) > CHECK_INTERVAL_S
 
     def check(self, node_time: float, asked_at: float) -> None:
-        """Compare with a node's time, which it read between our time `asked_at` and now."""
-        now = self._checked_at = time.time()
-        expected = node_time - self.offset
-        if not asked_at - TOLERANCE_S <= expected <= now + TOLERANCE_S:
-            self.offset = node_time - now
+        """Correct the offset if it contradicts a time that a node has just reported.
+
+        Args:
+            node_time: The Unix time in the node's response.
+            asked_at: When the request was sent, by the local clock.
+        """
+        received_at = time.time()
+        self._checked_at = received_at
+
+        # The node read its clock at some point between the request and the response.
+        earliest = asked_at + self.offset - TOLERANCE_S
+        latest = received_at + self.offset + TOLERANCE_S
+        if not earliest <= node_time <= latest:
+            self.offset = node_time - received_at

@@ -1,0 +1,113 @@
+"""The requests that the client sends, and the responses that it receives."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import quote, urlencode
+
+import urllib3
+
+from ..values import to_text
+
+
+@dataclass
+class IdempotencyKey:
+    """A key that lets nodes recognize the retries of a write.
+
+    Attributes:
+        text: Requests with the same text count only once.
+        ttl: How many seconds the nodes remember the key, or None for their default.
+        first_sent_at: When the key was first used, by the local clock. Nodes refuse a request
+            that is older than `ttl`, because they may have counted it and forgotten its key.
+        pinned_clock_offset: The clock offset of the first attempt that may have counted, or None
+            if there has been no such attempt. Retries use the same offset, because a node could
+            mistake a retry with a different Idempotency-Time for a new request.
+    """
+
+    text: str
+    ttl: float | None
+    first_sent_at: float
+    pinned_clock_offset: float | None = None
+
+    def to_headers(self, clock_offset: float) -> dict[str, str]:
+        """Return the key's headers, for a cluster whose clock is `clock_offset` seconds ahead."""
+        headers = {
+            "Idempotency-Key": self.text,
+            "Idempotency-Time": f"{self.first_sent_at + clock_offset:.3f}",
+        }
+        if self.ttl is not None:
+            headers["Idempotency-TTL"] = str(math.ceil(self.ttl))
+        return headers
+
+
+@dataclass
+class Request:
+    """An HTTP request that can be sent to any node.
+
+    Attributes:
+        query: The query parameters. Parameters whose value is None are omitted.
+        routing_name: The counter name that determines which node is tried first.
+        is_report: The request reads many counters, so an attempt may exceed the usual timeout.
+        is_lenient: The request is a batch, and the node should skip and list any invalid entries
+            instead of rejecting the whole batch.
+        is_stream: The response is an event stream, which the caller reads.
+    """
+
+    method: str
+    path: str
+    query: dict[str, Any] = field(default_factory=dict)
+    routing_name: str = ""
+    body: bytes | None = None
+    key: IdempotencyKey | None = None
+    is_report: bool = False
+    is_lenient: bool = False
+    is_stream: bool = False
+
+    @property
+    def is_write(self) -> bool:
+        """Whether the request may change something."""
+        return self.method != "GET"
+
+    @property
+    def peer_wait(self) -> float | None:
+        """How many seconds the node may wait for its peers, or None if it has no need to wait."""
+        return self.query.get("timeout")
+
+    @property
+    def target(self) -> str:
+        """The path and the query string."""
+        query = {name: to_text(value) for name, value in self.query.items() if value is not None}
+        if not query:
+            return self.path
+
+        # With surrogateescape, command-line arguments that are not UTF-8 keep their bytes.
+        query_string = urlencode(query, quote_via=quote, errors="surrogateescape")
+        return f"{self.path}?{query_string}"
+
+    def to_headers(self, clock_offset: float) -> dict[str, str]:
+        """Return the headers, for a cluster whose clock is `clock_offset` seconds ahead."""
+        headers = {}
+        if self.key is not None:
+            headers.update(self.key.to_headers(clock_offset))
+        if self.is_lenient:
+            headers["Prefer"] = "handling=lenient"  # RFC 7240, section 4.4
+        return headers
+
+
+@dataclass
+class Response:
+    """An HTTP response from a node, or from a proxy in front of the node.
+
+    Attributes:
+        http: The underlying urllib3 response.
+        fields: The decoded JSON body, which is empty if the body is not JSON.
+    """
+
+    http: urllib3.BaseHTTPResponse
+    fields: Mapping[str, Any]
+
+    @property
+    def is_replay(self) -> bool:
+        """Whether an earlier request with the same idempotency key had already been counted."""
+        return "Idempotent-Replayed" in self.http.headers
