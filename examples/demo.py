@@ -3,7 +3,7 @@
     pip install requests
     python examples/demo.py
 
-The nodes keep nothing on disk, so the restarted one recovers its count from its peers.
+The nodes keep nothing on disk, so the restarted node recovers its count from its peers.
 """
 
 import contextlib
@@ -16,86 +16,110 @@ from pathlib import Path
 import requests
 
 SERVER = Path(__file__).resolve().parents[1] / "counter_server.py"
+CONVERGENCE_TIMEOUT_S = 60
+POLL_INTERVAL_S = 0.05
 
 
 class Node:
-    """A counter_server.py process on a free port."""
+    """A counter_server.py process on a free port, which is killed when `cleanup` closes."""
 
     def __init__(self, name: str, cleanup: contextlib.ExitStack) -> None:
         self.name = name
-        self._cleanup = cleanup
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            self.port = probe.getsockname()[1]
+        self.port = find_free_port()
         self.url = f"http://127.0.0.1:{self.port}"
+        self._cleanup = cleanup
 
     def start(self, seed: "Node | None" = None) -> None:
+        """Start the process. The node joins the cluster through `seed`, if one is given."""
         command = [sys.executable, SERVER, "--port", str(self.port), "--log-level", "error"]
-        peers = ["--peers", f"127.0.0.1:{seed.port}"] if seed else []
-        self._process = subprocess.Popen([*command, *peers])
+        if seed is not None:
+            command += ["--peers", f"127.0.0.1:{seed.port}"]
+
+        self._process = subprocess.Popen(command)
         self._cleanup.callback(self.kill)
 
     def kill(self) -> None:
+        """End the process without warning, as a crash would."""
         self._process.kill()
         self._process.wait()
 
     def increment(self, times: int = 1, key: str | None = None) -> None:
+        """Send increments to the node, optionally with an idempotency key."""
         headers = {"Idempotency-Key": key} if key else {}
         for _ in range(times):
-            requests.post(f"{self.url}/increment", headers=headers, timeout=10).raise_for_status()
+            response = requests.post(f"{self.url}/increment", headers=headers, timeout=10)
+            response.raise_for_status()
 
     def status(self) -> int | str:
-        """Return the node's count, or "down" or "joining" if it has none to report."""
+        """Return the node's count, or "down" or "joining" if it has no count to report."""
         try:
-            state = requests.get(f"{self.url}/count", timeout=10).json()
+            body = requests.get(f"{self.url}/count", timeout=10).json()
         except requests.ConnectionError:
             return "down"
-        return "joining" if state.get("joining") else state["count"]
+
+        if body.get("joining"):
+            return "joining"
+        return body["count"]
 
 
-def watch_until(nodes: list[Node], *expected: int | str) -> None:
-    """Print every node's count whenever one changes, until they are as expected."""
-    deadline = time.monotonic() + 60
-    shown = None
-    while shown != expected:
+def find_free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        _host, port = probe.getsockname()
+    return port
+
+
+def watch_until(nodes: list[Node], expected: list[int | str]) -> None:
+    """Print the status of all nodes whenever it changes, until it is as expected."""
+    deadline = time.monotonic() + CONVERGENCE_TIMEOUT_S
+    last_printed = None
+    while last_printed != expected:
         if time.monotonic() > deadline:
             sys.exit("The nodes did not converge.")
-        counts = {node.name: node.status() for node in nodes}
-        if tuple(counts.values()) != shown:
-            print("  ", *(f"{name}: {count:<8}" for name, count in counts.items()))
-        shown = tuple(counts.values())
-        time.sleep(0.05)
+
+        statuses = [node.status() for node in nodes]
+        if statuses != last_printed:
+            print_statuses(nodes, statuses)
+            last_printed = statuses
+        time.sleep(POLL_INTERVAL_S)
+
+
+def print_statuses(nodes: list[Node], statuses: list[int | str]) -> None:
+    columns = [f"{node.name}: {status:<8}" for node, status in zip(nodes, statuses, strict=True)]
+    print("   " + " ".join(columns))
 
 
 def main() -> None:
     with contextlib.ExitStack() as cleanup:
-        nodes = [Node(name, cleanup) for name in "ABC"]
-        a, b, c = nodes
+        node_a = Node("A", cleanup)
+        node_b = Node("B", cleanup)
+        node_c = Node("C", cleanup)
+        nodes = [node_a, node_b, node_c]
 
         print("Starting three nodes. B and C know only A, and find each other by gossip.")
-        a.start()
-        b.start(seed=a)
-        c.start(seed=a)
-        watch_until(nodes, 0, 0, 0)
+        node_a.start()
+        node_b.start(seed=node_a)
+        node_c.start(seed=node_a)
+        watch_until(nodes, [0, 0, 0])
 
         print("\nSending 10 increments to each node.")
         for node in nodes:
-            node.increment(10)
-        watch_until(nodes, 30, 30, 30)
+            node.increment(times=10)
+        watch_until(nodes, [30, 30, 30])
 
         print("\nKilling A, then sending 10 more each to B and C.")
-        a.kill()
-        b.increment(10)
-        c.increment(10)
-        watch_until(nodes, "down", 50, 50)
+        node_a.kill()
+        node_b.increment(times=10)
+        node_c.increment(times=10)
+        watch_until(nodes, ["down", 50, 50])
 
         print("\nSending one request to B and retrying it at C with the same idempotency key.")
-        b.increment(key="order-1")
-        c.increment(key="order-1")
-        watch_until(nodes, "down", 51, 51)
+        node_b.increment(key="order-1")
+        node_c.increment(key="order-1")
+        watch_until(nodes, ["down", 51, 51])
 
         print("\nRestarting A with empty memory.")
-        a.start(seed=b)
-        watch_until(nodes, 51, 51, 51)
+        node_a.start(seed=node_b)
+        watch_until(nodes, [51, 51, 51])
 
         print("\nAll nodes agree: nothing was lost or counted twice.")
 

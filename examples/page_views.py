@@ -12,7 +12,7 @@ Set COUNTER_SERVERS to use nodes other than localhost:8080.
 from counter_client import Counters, escape_name
 from flask import Flask, Response, request
 
-DAILY = "@1d"  # one count per day
+DAILY = "@1d"  # This suffix gives a counter one count per day.
 
 app = Flask(__name__)
 counters = Counters()
@@ -21,22 +21,26 @@ views = counters.buffer()
 
 @app.after_request
 def count_view(response: Response) -> Response:
-    # Counting 404s would let any crawler create counters.
+    """Count each page that was served. Counting 404s would let any crawler create counters."""
     if request.endpoint == "page" and response.status_code == 200:
-        path = request.path.strip("/")  # /page and /page/ are one page, as in count_views.js
+        path = request.path.strip("/")  # As in count_views.js, /page and /page/ are the same page.
         views.add(escape_name(f"views/{path}") + DAILY)
     return response
 
 
 @app.get("/stats")
 def stats() -> dict[str, object]:
-    """Return the last seven days' total and their ten most viewed pages."""
-    views.flush()  # this worker's latest views; the other workers send theirs within a second
-    top = counters.top("views/", limit=10, last=7, fresh="active")
-    return {
-        "total": counters.sum("views/", last=7, fresh="active").total,
-        "pages": {name.removeprefix("views").removesuffix(DAILY): count for name, count in top},
-    }
+    """Return the total views and the ten most viewed pages of the last seven days."""
+    # Send this worker's latest views. The other workers send their views within a second.
+    views.flush()
+
+    views_by_path = {}
+    for name, count in counters.top("views/", limit=10, last=7, fresh="active"):
+        path = name.removeprefix("views").removesuffix(DAILY)
+        views_by_path[path] = count
+
+    week = counters.sum("views/", last=7, fresh="active")
+    return {"total": week.total, "pages": views_by_path}
 
 
 @app.get("/")

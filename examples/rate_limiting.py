@@ -23,16 +23,22 @@ limiter = FixedWindowRateLimiter(AsyncCounterStorage("async+counter://"))
 
 
 async def enforce_limit(request: Request) -> None:
+    """Respond with 429 if the visitor is over the limit. During an outage, admit everyone."""
     visitor = request.client.host if request.client else "unknown"
     try:
-        if await limiter.hit(LIMIT, visitor):
+        is_admitted = await limiter.hit(LIMIT, visitor)
+        if is_admitted:
             return
         window = await limiter.get_window_stats(LIMIT, visitor)
     except CounterError as error:
         logging.warning("rate limiter unavailable, admitting the request: %s", error)
         return
-    retry_after = max(1, math.ceil(window.reset_time - time.time()))
-    raise HTTPException(429, f"limited to {LIMIT}", {"Retry-After": str(retry_after)})
+
+    seconds_until_reset = math.ceil(window.reset_time - time.time())
+    retry_after = max(seconds_until_reset, 1)
+    raise HTTPException(
+        status_code=429, detail=f"limited to {LIMIT}", headers={"Retry-After": str(retry_after)}
+    )
 
 
 app = FastAPI(dependencies=[Depends(enforce_limit)])
