@@ -17,7 +17,7 @@ from counter_client.testing import run_node
 
 from tests.helpers import wait_until
 
-CLIENT = Path(__file__).parents[1]
+CLIENT = Path(__file__).parents[2]
 EXAMPLES = CLIENT.parent / "examples"
 PIP = [sys.executable, "-m", "pip", "-q"]
 GUNICORN = ["gunicorn", "--bind", "127.0.0.1:0"]
@@ -169,7 +169,7 @@ def test_upstream_limits_suite(tmp_path, counter_node):
     subprocess.run([*PIP, "install", "--no-deps", "--target", libraries, *packages], check=True)
     [archive] = tmp_path.glob("limits-*.tar.gz")
     subprocess.run(["tar", "xf", archive, "--strip-components=1"], check=True, cwd=tmp_path)
-    shutil.copy(CLIENT / "tests/limits_suite.py", tmp_path / "tests/test_counter.py")
+    shutil.copy(CLIENT / "tests/end_to_end/limits_suite.py", tmp_path / "tests/test_counter.py")
     (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_mode = auto\n")
     settings = {"COUNTER_SERVERS": counter_node, "PYTHONPATH": f"{CLIENT}:{libraries}"}
     command = [sys.executable, "-m", "pytest", "-q", "-W", "ignore", "tests/test_counter.py"]
