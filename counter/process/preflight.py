@@ -1,19 +1,34 @@
-"""What a node checks before its slow imports. This file must also run on an old Python."""
+"""Checks that run before a node imports anything else. This file must also run on old Pythons."""
 
 import importlib.util
 import signal
 import sys
 
+MIN_PYTHON_VERSION = (3, 10)
+
 
 def check() -> None:
-    """Exit with a line of advice unless this Python can run a node."""
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # or Ctrl-C in an import would print a traceback
-    if sys.version_info < (3, 10):  # noqa: UP036 (macOS ships with 3.9)
+    """Exit with one line of advice unless this Python installation can run a node."""
+    # With Python's own handler, pressing Ctrl-C during the imports would print a traceback.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+    if sys.version_info < MIN_PYTHON_VERSION:
         sys.exit(f"Python 3.10 or later is required, but {sys.executable} is older")
-    if importlib.util.find_spec("requests") is None:
-        command = f"{sys.executable} -m pip install requests"
-        if sys.prefix == sys.base_prefix and sys.platform != "win32":  # pip may not install there
-            command = "python3 -m venv .venv && . .venv/bin/activate && pip install requests"
-        elif importlib.util.find_spec("pip") is None:  # an environment that uv has made
-            command = "uv pip install requests"
-        sys.exit(f"requests is not installed; run: {command}")
+    if not _is_installed("requests"):
+        sys.exit(f"requests is not installed; run: {_suggest_install_command()}")
+
+
+def _suggest_install_command() -> str:
+    """Return the shell command that is most likely to install requests on this system."""
+    is_system_python = sys.prefix == sys.base_prefix
+    if is_system_python and sys.platform != "win32":
+        # Many systems do not let pip install packages outside a virtual environment (PEP 668).
+        return "python3 -m venv .venv && . .venv/bin/activate && pip install requests"
+    if not _is_installed("pip"):
+        # uv creates virtual environments without pip.
+        return "uv pip install requests"
+    return f"{sys.executable} -m pip install requests"
+
+
+def _is_installed(package: str) -> bool:
+    return importlib.util.find_spec(package) is not None
