@@ -1,128 +1,199 @@
-// Draws a report: as a tile on the first page, or as a page of its own.
+// Draws a report, either as a tile in the overview or as a page of its own. report.js describes the
+// fields of a report.
 
 import {createActions, createDownloadButton} from "dashboard/actions.js";
 import {createChart} from "dashboard/chart.js";
 import {create, styled} from "dashboard/dom.js";
-import {formatCount, formatPercent, formatValue} from "dashboard/format.js";
-import {DAY_MS, formatRange} from "dashboard/periods.js";
+import {NO_BREAK_SPACE, formatCount, formatPercent, formatValue} from "dashboard/format.js";
 import {createLink, createPageLink} from "dashboard/view.js";
+import {DAY_MS, formatRange} from "dashboard/windows.js";
 
-const NO_HISTORY = "To keep a history, count in a name with a window, such as visits@1d.";
+const NO_HISTORY_HINT = "To keep a history, count in a name with a window, such as visits@1d.";
+const OVERFLOW_NAME = "(other)";
+const REPLACEMENT_CHARACTER = "\ufffd";
 
-/** Return whether a tile lists its entries. A lone "visitors/all" would repeat its total. */
-export function hasList({group, rows}) {
-  return !group.isCounter && !(group.isUnique && rows?.length <= 1);
-}
-
+/** Return the tile that represents a report in the overview. */
 export function createTile(report) {
   const {group, total, rows} = report;
-  const title = create("h2", {}, createPageLink(group.link, group.title));
+  const title = create("h2", {}, createPageLink(group.page, group.title));
   const tile = styled("section", "tile card", createSummary(report, title));
-  if (total) tile.append(createChart(report), ...createHint(report));
-  if (hasList(report) && rows?.length > 0) {
-    const all = createPageLink(group.link, `See all ${formatCount(total.size)}`);
-    const heading = styled("div", "heading", create("h3", {}, `Top in ${group.title}`), all);
+  if (!total) return tile;
+
+  appendChart(tile, report);
+  if (hasList(report) && rows.length > 0) {
+    const heading = createListHeading(group);
+    heading.append(createPageLink(group.page, `See all ${formatCount(total.size)}`));
     tile.append(styled("div", "top", heading, createRows(report)));
   }
   return tile;
 }
 
-/** Return the cards of a group's own page. `splits` come from loadSplits(). */
+/** Return whether the tile of a report lists the group's largest counters. */
+export function hasList({group, rows}) {
+  // A list with a single unique counter, such as "visitors/all", would only repeat the total.
+  const wouldRepeatTotal = group.isUnique && rows?.length <= 1;
+  return !group.isCounter && !wouldRepeatTotal;
+}
+
+/**
+ * Return the cards on the page of one group.
+ *
+ *   splits       the result of loadSplits()
+ *   by           the position of the segment by which the rows are grouped, or an empty string
+ *   permissions  decides which buttons are shown
+ */
 export function createPage(report, {splits, by, permissions}) {
   const {group, total, rows} = report;
-  const summary = createSummary(report, create("h2", {}, group.title));
-  const card = styled("section", "page card", summary);
-  if (!total) return [card];
-  if (group.width || !group.isCounter) card.append(createDownloadButton(report, by));
-  if (group.isCounter) card.append(createActions(report, permissions));
-  card.append(createChart(report), ...createHint(report));
-  if (!group.width) card.append(styled("p", "hint", NO_HISTORY));
-  if (rows.length === 0) return [card];
-  const heading = styled("div", "heading", create("h3", {}, `Top in ${group.title}`));
+  const title = create("h2", {}, group.title);
+  const mainCard = styled("section", "page card", createSummary(report, title));
+  if (!total) return [mainCard];
+
+  const isSingleNumber = group.isCounter && !group.width;
+  if (!isSingleNumber) mainCard.append(createDownloadButton(report, by));
+  if (group.isCounter) mainCard.append(createActions(report, permissions));
+  appendChart(mainCard, report);
+  if (!group.width) mainCard.append(styled("p", "hint", NO_HISTORY_HINT));
+  if (rows.length === 0) return [mainCard];
+
+  const heading = createListHeading(group);
   if (splits.length > 1 || by) heading.append(createSplitChoice(splits, by));
-  return [card, styled("section", "list card", heading, createRows(report, by))];
+  const listCard = styled("section", "list card", heading, createRows(report, by));
+  return [mainCard, listCard];
 }
 
-/** Explain why a unique total is less than its bars suggest. */
-function createHint({group, total}) {
-  if (!group.isUnique || total.windows.length === 1) return [];
-  return [styled("p", "hint", `Whoever returns another ${group.width.noun} counts only once.`)];
+/** Add a report's chart to a card, and explain why a unique total is below the sum of the bars. */
+function appendChart(card, report) {
+  const {group, total} = report;
+  card.append(createChart(report));
+
+  if (group.isUnique && total.windows.length !== 1) {
+    const hint = `Whoever returns another ${group.width.noun} counts only once.`;
+    card.append(styled("p", "hint", hint));
+  }
 }
+
+// The summary: the title, the total, and the comparison with the previous period.
 
 function createSummary({group, total, comparison, notes}, title) {
+  const heading = styled("div", "title", title, create("small", {}, describeKind(group, total)));
+
+  // The style sheet uses the number of characters to pick a font size at which they all fit.
   const number = styled("span", "total", total ? formatValue(total) : "–");
-  number.style.setProperty("--characters", number.textContent.length); // so that all digits fit
-  return styled("div", "summary",
-    styled("div", "title", title, create("small", {}, describeKind(group, total))),
-    styled("p", "figures", number, ...createBadge(comparison ?? {})),
-    styled("p", "before", ...comparison ? describeComparison(comparison, total) : []),
-    styled("ul", "notes", ...notes.map(note => create("li", {}, note))));
+  number.style.setProperty("--characters", number.textContent.length);
+  const figures = styled("p", "figures", number);
+
+  const previousPeriod = styled("p", "before");
+  if (comparison) {
+    previousPeriod.append(...describeComparison(comparison, total));
+    if (hasPercentage(comparison)) figures.append(createChangeBadge(comparison));
+  }
+
+  const noteItems = notes.map(note => create("li", {}, note));
+  const noteList = styled("ul", "notes", ...noteItems);
+  return styled("div", "summary", heading, figures, previousPeriod, noteList);
 }
 
-function describeKind({isCounter, isUnique, width}, total) {
+/** Return text such as "unique, estimated" or "total, counted per hour". */
+function describeKind(group, total) {
   const words = [];
-  if (isUnique) words.push("unique");
-  else if (!isCounter) words.push("total");
+  if (group.isUnique) {
+    words.push("unique");
+  } else if (!group.isCounter) {
+    words.push("total");
+  }
+
   if (total?.isEstimate) words.push("estimated");
-  if (!width) words.push("all time");
-  else if (width.ms !== DAY_MS) words.push(`counted per ${width.noun}`);
+
+  if (!group.width) {
+    words.push("all time");
+  } else if (group.width.ms !== DAY_MS) {
+    words.push(`counted per ${group.width.noun}`);
+  }
   return words.join(", ");
 }
 
-/** Return a badge such as "↑ 12%", or nothing if there is no fair percentage. */
-function createBadge({before, after}) {
-  if (!before || !after || before.value <= 0) return [];
+function hasPercentage({before, after}) {
+  return before !== null && after !== null && before.value > 0;
+}
+
+/** Return a badge such as "↑ 12%". */
+function createChangeBadge({before, after}) {
   const difference = Number(BigInt(after.value) - BigInt(before.value));
-  if (difference === 0) return [styled("span", "badge", "No change")];
+  if (difference === 0) return styled("span", "badge", "No change");
+
   const percent = formatPercent(Math.abs(difference) / Number(before.value));
-  const [style, arrow] = difference > 0 ? ["rise", "↑"] : ["fall", "↓"];
-  return [styled("span", `badge ${style}`, `${arrow}\u00a0${percent}`)];
+  if (difference > 0) return styled("span", "badge rise", `↑${NO_BREAK_SPACE}${percent}`);
+  return styled("span", "badge fall", `↓${NO_BREAK_SPACE}${percent}`);
 }
 
-/** Return text such as "vs. 1,204 in October 2026". */
+/** Return the strings and elements of a phrase such as "vs. 1,204 in October 2026". */
 function describeComparison({before, after}, total) {
-  if (!before) return ["The period before is no longer kept"];
+  if (before === null) return ["The period before is no longer kept"];
+
   const isOneDay = before.end - before.start === DAY_MS;
-  const when = create("span", {}, `${isOneDay ? "on" : "in"} ${formatRange(before)}`);
-  const parts = ["vs. ", create("b", {}, formatValue(before)), " ", when];
-  if (after === total) return parts;
-  return [after ? `${formatValue(after)} before today, ` : "so far, ", ...parts];
+  const preposition = isOneDay ? "on" : "in";
+  const value = create("b", {}, formatValue(before));
+  const when = create("span", {}, `${preposition} ${formatRange(before)}`);
+  const phrase = ["vs. ", value, " ", when];
+
+  if (after === total) return phrase;
+  if (after === null) return ["so far, ", ...phrase];
+  return [`${formatValue(after)} before today, `, ...phrase];
 }
 
-function createRows({group, rows}, by) {
-  const largest = Math.max(1, ...rows.map(row => Math.abs(Number(row.value))));
-  return styled("ol", "rows", ...rows.map(row => {
-    const name = createRowName(group, row.member, by);
+// The list of a group's largest counters.
+
+function createListHeading(group) {
+  return styled("div", "heading", create("h3", {}, `Top in ${group.title}`));
+}
+
+function createRows({group, rows}, by = "") {
+  const magnitudeOf = row => Math.abs(Number(row.value));
+  const largest = Math.max(1, ...rows.map(magnitudeOf));
+
+  const items = rows.map(row => {
+    const name = by ? createSubgroupName(row.group, by) : createCounterName(row.group, group);
     name.className = "name";
-    name.style.setProperty("--share", Math.abs(Number(row.value)) / largest);
+    name.style.setProperty("--share", magnitudeOf(row) / largest); // This sizes the row's bar.
     return create("li", {}, name, styled("span", "value", formatValue(row)));
-  }));
+  });
+  return styled("ol", "rows", ...items);
 }
 
-function createRowName(group, member, by) {
-  if (!by) return createPageLink(member.link, describeEntry(group.shorten(member)));
-  // The names that are too short to have this segment share a row, which no pattern can open.
-  if (member.segments.length < by) return create("span", {}, "(none)");
-  const label = member.segments.slice(by - 1).join("/").replace(/\/\*$/, "/…");
-  return createPageLink(member.link, label || "/");
+function createCounterName(counter, group) {
+  const shortName = group.shorten(counter);
+  if (shortName === OVERFLOW_NAME) {
+    return createPageLink(counter.page, "(other: no room for new names)");
+  }
+
+  // Names may come from strangers, and a bidirectional control would reverse the text around it.
+  const safeName = shortName.replace(/\p{Bidi_Control}/gu, REPLACEMENT_CHARACTER);
+  return createPageLink(counter.page, safeName);
 }
 
-/** Explain the overflow counter, and keep a made-up name from reversing the text around it. */
-function describeEntry(name) {
-  if (name === "(other)") return "(other: no room for new names)";
-  return name.replace(/\p{Bidi_Control}/gu, "\ufffd");
+/** Return the name of a row in a list that is grouped by the segment at position `by`. */
+function createSubgroupName(subgroup, by) {
+  // Names that are too short to have this segment share one row, which no pattern can open.
+  if (subgroup.segments.length < by) return create("span", {}, "(none)");
+
+  const pattern = subgroup.segments.slice(by - 1).join("/");
+  const label = pattern.replace(/\/\*$/, "/…");
+  return createPageLink(subgroup.page, label || "/");
 }
 
-function createSplitChoice(splits, by) {
-  const toLink = (position, ...label) => {
-    const link = createLink({by: position, limit: ""}, ...label);
-    link.ariaCurrent = position === by;
+/** Return the links that group the rows by one segment of their names. */
+function createSplitChoice(splits, chosenBy) {
+  const createChoice = (by, ...label) => {
+    const link = createLink({by, limit: ""}, ...label);
+    link.ariaCurrent = by === chosenBy;
     return link;
   };
-  const links = splits.map(({position, example}) => {
-    return toLink(String(position), `Part ${position} `, create("small", {}, `like ${example}`));
-  });
-  const choice = {className: "segmented", ariaLabel: "Group by"};
-  return styled("div", "splits",
-    create("small", {}, "Group by"), create("nav", choice, toLink("", "Full name"), ...links));
+
+  const choices = create("nav", {className: "segmented", ariaLabel: "Group by"});
+  choices.append(createChoice("", "Full name"));
+  for (const {position, example} of splits) {
+    const hint = create("small", {}, `like ${example}`);
+    choices.append(createChoice(String(position), `Part ${position} `, hint));
+  }
+  return styled("div", "splits", create("small", {}, "Group by"), choices);
 }

@@ -1,85 +1,126 @@
-// Decides what a view shows: a tile for each group, or the page of one group.
+// Decides what a view shows: the overview with a tile for each group, or the page of one group.
 
-import {ApiError, DEFAULT_NAME} from "dashboard/api.js";
+import {ApiError, DEFAULT_NAME, NOT_FOUND} from "dashboard/api.js";
 import {createPage, createTile, hasList} from "dashboard/cards.js";
 import {styled} from "dashboard/dom.js";
 import {Group, loadGroups, loadSplits} from "dashboard/groups.js";
-import {Period, parseWallClock} from "dashboard/periods.js";
+import {Period} from "dashboard/periods.js";
 import {loadReport} from "dashboard/report.js";
 import {createLink, createPageLink} from "dashboard/view.js";
+import {parseWallClock} from "dashboard/windows.js";
 
-const TILES = {initial: 24, max: 384, advice: "Use the filter to find the others."};
-const ROWS = {initial: 25, max: 1000, advice: "Download the CSV to see the rest."};
+// How many tiles or rows are shown at first and at most, and what to tell a user who wants more.
+const TILE_LIMITS = {initial: 24, max: 384, advice: "Use the filter to find the others."};
+const ROW_LIMITS = {initial: 25, max: 1000, advice: "Download the CSV to see the rest."};
+const SHOW_MORE_FACTOR = 4;
 const ROWS_PER_TILE = 8;
 
-const tileOrder = new Set(); // the names of groups, so that no tile moves while the page is open
+// The names of the groups in the order of their first appearance. Tiles keep this order, so that
+// they do not move around as their totals change.
+const tileOrder = new Set();
 
-/** Return a view's `elements`, and its `period` if any of them has one. Throws ApiError. */
+/**
+ * Load a view, and return {elements, period}. The period is null if no counter in the view has
+ * windows. Throws ApiError.
+ */
 export async function loadView(get, view, permissions) {
-  if (view.counter || view.match) {
-    const group = new Group(view.counter || view.match, view.counter !== "");
-    const {period, elements} = await loadPage(get, view, group, permissions);
-    const back = styled("p", "back", createPageLink({}, "← Overview"));
-    return {period, elements: [back, ...elements]};
+  const group = findChosenGroup(view);
+  if (group === null) return loadOverview(get, view, permissions);
+
+  const {period, elements} = await loadPage(get, view, group, permissions);
+  const backLink = styled("p", "back", createPageLink({}, "← Overview"));
+  return {period, elements: [backLink, ...elements]};
+}
+
+function findChosenGroup(view) {
+  if (view.counter) return Group.ofCounter(view.counter);
+  if (view.match) return Group.ofPattern(view.match);
+  return null;
+}
+
+async function loadOverview(get, view, permissions) {
+  const {groups, hasMore} = await loadGroups(get, view.filter, readLimit(view, TILE_LIMITS));
+  if (groups.length === 0) {
+    if (view.filter) throw new ApiError(NOT_FOUND, `no name starts with “${view.filter}”`);
+    groups.push(suggestCounter(permissions));
   }
-  const {groups, hasMore} = await loadGroups(get, view.filter, parseLimit(view, TILES));
-  if (groups.length === 0) groups.push(suggestCounter(view, permissions));
-  const isOnePlainCounter = groups.length === 1 && groups[0].isCounter && !groups[0].width;
-  if (isOnePlainCounter) return loadPage(get, view, groups[0], permissions);
-  const {period, elements} = await loadTiles(get, view, groups);
-  return {period, elements: hasMore ? [...elements, offerMore(view, TILES)] : elements};
-}
 
-async function loadTiles(get, view, groups) {
+  const [firstGroup] = groups;
+  const isOnePlainCounter = groups.length === 1 && firstGroup.isCounter && !firstGroup.width;
+  if (isOnePlainCounter) return loadPage(get, view, firstGroup, permissions);
+
   const period = await loadPeriod(get, view, groups);
-  const load = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
-  const reports = await Promise.all(groups.map(load));
-  reports.sort(compareTiles);
-  for (const {group} of reports) tileOrder.add(group.name);
-  const tiles = new Map(reports.map(report => [report.group.name, createTile(report)]));
-  const ordered = [...tileOrder].filter(name => tiles.has(name)).map(name => tiles.get(name));
-  return {period, elements: [styled("div", "tiles", ...ordered)]};
-}
+  const loadTileReport = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
+  const reports = await Promise.all(groups.map(loadTileReport));
 
-/** Tiles with a list come first, so that a row's tiles are equally tall. Then larger totals. */
-function compareTiles(one, other) {
-  if (hasList(one) !== hasList(other)) return hasList(one) ? -1 : 1;
-  return Number(other.total?.value ?? 0) - Number(one.total?.value ?? 0);
-}
-
-async function loadPage(get, view, group, permissions) {
-  const {by} = view;
-  const limit = parseLimit(view, ROWS);
-  const period = await loadPeriod(get, view, [group]);
-  const report = await loadReport(get, group, period, {limit, by});
-  const splits = report.rows?.length > 0 ? await loadSplits(get, report) : [];
-  const elements = createPage(report, {splits, by, permissions});
-  if (report.rows?.length === limit) elements.push(offerMore(view, ROWS));
+  const elements = [styled("div", "tiles", ...createOrderedTiles(reports))];
+  if (hasMore) elements.push(createShowMore(view, TILE_LIMITS));
   return {period, elements};
 }
 
-/** Return the chosen period by the node's clock, or null if no group has windows. */
+function createOrderedTiles(reports) {
+  const tilesByName = new Map();
+  for (const report of reports.sort(compareTiles)) {
+    tileOrder.add(report.group.name);
+    tilesByName.set(report.group.name, createTile(report));
+  }
+
+  const orderedNames = [...tileOrder].filter(name => tilesByName.has(name));
+  return orderedNames.map(name => tilesByName.get(name));
+}
+
+/** Sort tiles with a list first, so that neighbors are equally tall, and then by falling total. */
+function compareTiles(one, other) {
+  if (hasList(one) !== hasList(other)) {
+    return hasList(one) ? -1 : 1;
+  }
+  const totalOf = report => Number(report.total?.value ?? 0);
+  return totalOf(other) - totalOf(one);
+}
+
+async function loadPage(get, view, group, permissions) {
+  const limit = readLimit(view, ROW_LIMITS);
+  const period = await loadPeriod(get, view, [group]);
+  const report = await loadReport(get, group, period, {limit, by: view.by});
+  const splits = report.rows?.length > 0 ? await loadSplits(get, report) : [];
+
+  const elements = createPage(report, {splits, by: view.by, permissions});
+  const mayHaveMoreRows = report.rows?.length === limit;
+  if (mayHaveMoreRows) elements.push(createShowMore(view, ROW_LIMITS));
+  return {period, elements};
+}
+
+/** Return the chosen Period according to the node's clock, or null if no group has windows. */
 async function loadPeriod(get, view, groups) {
   if (!groups.some(group => group.width)) return null;
-  const {local, time_zone} = await get("time");
-  return Period.parse(view.period, {now: parseWallClock(local), zone: time_zone});
+
+  const time = await get("time");
+  const clock = {now: parseWallClock(time.local), zone: time.time_zone};
+  return Period.parse(view.period, clock);
 }
 
-/** Return a counter for the user to try in an empty view. Throws ApiError if there is none. */
-function suggestCounter({filter}, {write, mayRead, mayCount}) {
-  if (filter) throw new ApiError(404, `no name starts with “${filter}”`);
-  const ownNames = write.map(prefix => prefix.replace(/\/$/, "/visits"));
-  const name = [DEFAULT_NAME, ...ownNames].find(name => mayRead(name) && mayCount(name));
-  if (!name) throw new ApiError(404, "no counters yet");
-  return new Group(name, true);
+/** Return a counter that the user can try out on an empty node. Throws ApiError if none fits. */
+function suggestCounter(permissions) {
+  // For a token that may write to "shop/", suggest "shop/visits".
+  const namesWithinPrefixes = permissions.writePrefixes.map(prefix =>
+    prefix.endsWith("/") ? `${prefix}visits` : prefix,
+  );
+  const isUsable = name => permissions.mayRead(name) && permissions.mayCount(name);
+
+  const name = [DEFAULT_NAME, ...namesWithinPrefixes].find(isUsable);
+  if (!name) throw new ApiError(NOT_FOUND, "no counters yet");
+  return Group.ofCounter(name);
 }
 
-function parseLimit(view, {initial, max}) {
-  return Math.min(Math.max(parseInt(view.limit) || 0, initial), max);
+/** Return how many tiles or rows a view asks for, within the given limits. */
+function readLimit(view, limits) {
+  const requested = parseInt(view.limit);
+  if (Number.isNaN(requested) || requested < limits.initial) return limits.initial;
+  return Math.min(requested, limits.max);
 }
 
-function offerMore(view, limits) {
-  const limit = parseLimit(view, limits);
-  const offer = limit < limits.max ? createLink({limit: limit * 4}, "Show more") : limits.advice;
-  return styled("p", "more", offer);
+function createShowMore(view, limits) {
+  const limit = readLimit(view, limits);
+  if (limit >= limits.max) return styled("p", "more", limits.advice);
+  return styled("p", "more", createLink({limit: limit * SHOW_MORE_FACTOR}, "Show more"));
 }

@@ -1,0 +1,54 @@
+// Modal dialogs, which are copies of the template in index.html.
+
+import {byId, create} from "dashboard/dom.js";
+
+/**
+ * Open a dialog that shows a message, or that asks the user to confirm an action.
+ *
+ *   title   the heading
+ *   text    the message
+ *   fields  optional form controls, by their labels
+ *   verb    the label of the button that runs the action
+ *   action  an optional async function; if it fails, the dialog shows the error
+ */
+export function openDialog({title, text, fields = {}, verb = "", action}) {
+  const dialog = byId("dialog").content.firstElementChild.cloneNode(true);
+  dialog.ariaLabel = title;
+  dialog.querySelector("h2").textContent = title;
+  dialog.querySelector(".text").textContent = text;
+  for (const [label, control] of Object.entries(fields)) {
+    dialog.querySelector(".fields").append(create("label", {}, label, control));
+  }
+
+  const cancelButton = dialog.querySelector(".cancel");
+  cancelButton.textContent = action ? "Cancel" : "Close";
+  cancelButton.onclick = () => dialog.close();
+  dialog.onclose = () => dialog.remove();
+
+  dialog.querySelector(".confirm").textContent = verb;
+  dialog.onsubmit = event => {
+    event.preventDefault();
+    runAction(dialog, action);
+  };
+
+  show(dialog);
+}
+
+async function runAction(dialog, action) {
+  const confirmButton = dialog.querySelector(".confirm");
+  confirmButton.disabled = true;
+  try {
+    await action();
+    dialog.close();
+  } catch (error) {
+    dialog.querySelector(".error").textContent = error.message;
+    confirmButton.disabled = false;
+    // The user must see the error even if they closed the dialog while the action was running.
+    if (!dialog.open) show(dialog);
+  }
+}
+
+function show(dialog) {
+  document.body.append(dialog);
+  dialog.showModal();
+}
