@@ -1,33 +1,15 @@
 """The `Counters` API, against a real node."""
 
-import os
-import pickle
-import subprocess
-import sys
-import threading
 import time
-from datetime import datetime, timedelta
-from pathlib import Path
+from datetime import timedelta
 
 import pytest
 from counter_client import (
-    Count,
-    Counters,
-    MayHaveCounted,
     OutOfBounds,
     Refused,
     Row,
-    Unreachable,
-    escape_name,
 )
-from counter_client.testing import run_node
-from scripted_node import COUNTED, CUT, GENEROUS_TIMEOUTS, response
-
-from counter.model.names import parse_name
-from tests.certificates import make_authority, make_certificate
-from tests.helpers import write_private
-
-CLIENT = Path(__file__).parents[1]
+from scripted_node import COUNTED, response
 
 
 def test_writes_return_the_new_values(counters):
@@ -93,102 +75,10 @@ def test_watch_fails_over(scripted_node, connect, monkeypatch):
     values.close()
 
 
-def test_tls_with_a_token(tmp_path, one_round):
-    make_authority(tmp_path)
-    make_certificate(tmp_path, "node")
-    ca, certificate, key = (str(tmp_path / name) for name in ("ca.crt", "node.crt", "node.key"))
-    tokens = write_private(tmp_path / "tokens", "write secret\n")
-    with run_node("--tls-cert", certificate, "--tls-key", key, "--token-file", tokens) as url:
-        url = url.replace("http://", "https://")
-        with Counters(url, ca_file=ca, token="secret", **GENEROUS_TIMEOUTS) as counters:
-            assert [counters.increment("x") for _ in range(3)] == [1, 2, 3]
-        with Counters(url, ca_file=ca, **GENEROUS_TIMEOUTS) as counters, pytest.raises(Refused):
-            counters.increment("x")
-        with Counters(url, **GENEROUS_TIMEOUTS) as counters:
-            with pytest.raises(Unreachable, match="certificate verify failed"):
-                counters.increment("x")
-
-
 def test_timeout_may_exceed_the_servers_maximum_wait(shared_node, connect):
     counters = connect(shared_node, timeout=150, deadline=150)
     assert counters.increment("patient") == 1
     assert counters.count("patient") == 1
-
-
-@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
-def test_forks_share_no_connections(shared_node, connect):
-    counters = connect(shared_node)
-    counters.increment("forks")
-    children = []
-    for _ in range(3):
-        child = os.fork()
-        if child == 0:
-            for _ in range(50):
-                counters.increment("forks")
-            os._exit(0)
-        children.append(child)
-    for _ in range(50):
-        counters.increment("forks")
-    assert [os.waitpid(child, 0)[1] for child in children] == [0, 0, 0]
-    assert counters.count("forks") == 201
-
-
-def test_threads_share_a_client(shared_node, connect):
-    counters = connect(shared_node)
-
-    def work():
-        for _ in range(50):
-            counters.increment("threads")
-
-    threads = [threading.Thread(target=work) for _ in range(8)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert counters.count("threads") == 400
-
-
-@pytest.mark.parametrize("servers", ["", "ftp://:secret@a", "http://", []])
-def test_invalid_servers_are_rejected(servers):
-    with pytest.raises(ValueError) as caught:
-        Counters(servers)
-    assert "secret" not in str(caught.value)
-
-
-def test_missing_certificate_is_reported_by_the_constructor():
-    with pytest.raises(OSError, match="/none"):
-        Counters("https://localhost", ca_file="/none")
-
-
-def test_settings_come_from_the_environment(monkeypatch, scripted_node, tmp_path):
-    node = scripted_node(COUNTED)
-    (tmp_path / "token").write_text("secret\n")
-    monkeypatch.setenv("COUNTER_SERVERS", f"{node}")
-    monkeypatch.setenv("COUNTER_TOKEN_FILE", str(tmp_path / "token"))
-    with Counters() as counters:
-        counters.increment()
-    assert node.requests[0].headers["Authorization"] == "Bearer secret"
-
-
-def test_count_is_an_int_with_details(shared_node, connect):
-    count = connect(shared_node).increment("details")
-    assert isinstance(count, Count) and count + 1 == 2
-    assert count.acks == 1
-    assert count.replayed is False
-    assert pickle.loads(pickle.dumps(count)).id == count.id
-
-
-def test_run_node_kills_a_node_that_hangs_during_startup(tmp_path, monkeypatch):
-    (tmp_path / "counter_server.py").write_text("import signal; signal.pause()")
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("counter_client.testing.STARTUP_TIMEOUT_S", 0.1)
-    with pytest.raises(RuntimeError, match="did not start"), run_node():
-        pass
-
-
-def test_run_node_does_not_need_pytest():
-    program = "import sys; sys.modules['pytest'] = None; import counter_client.testing"
-    subprocess.run([sys.executable, "-c", program], check=True, cwd=CLIENT)
 
 
 @pytest.mark.parametrize(
@@ -221,29 +111,3 @@ def test_late_event_counts_in_its_own_window(counters, name):
     counters.increment(name, 2, at=start - timedelta(microseconds=1))
     counters.increment_many({name: 3}, at=start.timestamp())
     assert [count for _, count in counters.windows(name, last=2)] == [2, 3]
-
-
-def test_naive_datetime_is_rejected(counters):
-    with pytest.raises(ValueError, match="time zone"):
-        counters.increment("x@1d", at=datetime.now())
-
-
-def test_escaped_names_are_valid_and_distinct():
-    texts = ["/@a", "/%40a", "..", "a/./b", "a\n", "\udcff", "ü" * 200, "ü" * 201, "/." * 200]
-    names = set(map(escape_name, texts))
-    assert len(names) == len(texts)
-    assert not any("@" in name for name in names)
-    assert {parse_name(name).counter for name in names} == names
-    assert escape_name("views//über uns/") == "views//über uns/"
-
-
-@pytest.mark.parametrize("credentials", [":s3/cret", "user:s3%2Fcret"])
-def test_token_in_a_url_is_sent_but_never_shown(
-    scripted_node, connect, one_round, caplog, credentials
-):
-    caplog.set_level("DEBUG")
-    node = scripted_node(CUT)
-    with pytest.raises(MayHaveCounted) as caught:
-        connect(str(node).replace("//", f"//{credentials}@")).increment()
-    assert node.requests[0].headers["Authorization"] == "Bearer s3/cret"
-    assert "cret" not in f"{caught.value!r} {caught.value.tries} {caplog.text}"

@@ -1,4 +1,4 @@
-"""Periods, reports and corrections, against a real node."""
+"""The results of periods, reports and corrections, against a real node."""
 
 from datetime import datetime, time, timedelta, timezone
 

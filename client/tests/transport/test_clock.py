@@ -1,0 +1,31 @@
+"""Idempotency keys work even if the client's clock or a node's clock is wrong."""
+
+import time
+
+import pytest
+from counter_client import (
+    MayHaveCounted,
+)
+from scripted_node import (
+    COUNTED,
+    CUT,
+    response,
+)
+
+
+@pytest.mark.parametrize("seconds", [-40 * 86_400, -200, 200, 40 * 86_400])
+def test_client_with_a_wrong_clock_still_counts(shared_node, connect, shift_clock, seconds):
+    shift_clock(seconds)
+    counters = connect(shared_node)
+    assert [counters.increment(f"skew{seconds}") for _ in range(2)] == [1, 2]
+    shift_clock(0)  # somebody has corrected the clock
+    assert counters.increment(f"skew{seconds}") == 3
+
+
+def test_a_write_that_may_have_counted_is_not_dated_anew_for_a_fast_node(scripted_node, connect):
+    """That node's record would not overlap the first one, and so both would count."""
+    too_old = response(400, {"type": "/problems/key-too-old", "time": time.time() + 600})
+    node = scripted_node(CUT, too_old, COUNTED)
+    with pytest.raises(MayHaveCounted):
+        connect(node).increment("x")
+    assert len({request.headers["Idempotency-Time"] for request in node.requests}) == 1
