@@ -6,7 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from counter.model.windows import Calendar, Rule
+from counter.model.retention import Rule
+from counter.model.windows import Calendar
 from counter.process.system import MAX_PORT, join_address, split_address
 
 

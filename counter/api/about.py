@@ -5,9 +5,9 @@ from importlib import resources
 
 from counter import __version__, dashboard
 from counter.api.router import Request
-from counter.cluster.lifecycle import Lifecycle
 from counter.http.exchange import Response, json_response
 from counter.model.windows import Calendar
+from counter.node.readiness import Readiness
 from counter.process.system import Clock
 
 
@@ -37,11 +37,11 @@ class TimeApi:
 
     calendar: Calendar
     clock: Clock
-    lifecycle: Lifecycle
+    readiness: Readiness
 
     def show_time(self, request: Request) -> Response:
         """GET /time: return this node's clock, as Unix time and as local time in its time zone."""
-        self.lifecycle.require_clock()
+        self.readiness.require_clock()
         now = self.clock.time()
         fields = {
             "time": round(now, 3),

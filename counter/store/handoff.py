@@ -17,11 +17,6 @@ class Handoff:
         self._lock = lock
         self._ownership = ownership
 
-    @property
-    def is_closed(self) -> bool:
-        """Whether close() has been called."""
-        return self._ownership.is_closed
-
     def close(self, successor_id: str | None) -> None:
         """Reject further writes from clients, and give all replicas to the successor, if any."""
         ownership = self._ownership

@@ -73,7 +73,7 @@ def test_a_group_is_not_cut_short_by_the_retention_of_another(clock, start_node)
     node.post("/increments", json={"free/a@1d": 1, "paid/a@1d": 5})
     clock.now += 5 * 86_400
     policies = frozenset([tuple(node.app.config.keep)])
-    node.app.store.collector.expire_windows(policies, clock.now, clock.now)
+    node.app.store.collector.expire_windows(policies, as_of=clock.now, now=clock.now)
     assert "paid/*@1d,2027-01-15T00:00:00Z,5" in node.get("/counts?by=1&format=csv").text
 
 
