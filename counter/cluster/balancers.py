@@ -5,8 +5,6 @@ are. So after a response through a load balancer, a node may send another heartb
 may reach a node that it has not met.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass
 from random import Random
 
 from counter.cluster.transport import RoundTrip
@@ -17,17 +15,10 @@ REPEAT_CHANCE_WHILE_JOINING = 0.95
 REPEAT_CHANCE = 0.5
 
 
-@dataclass(frozen=True)
-class BalancerExplorer:
-    """Looks for more nodes behind a load balancer. Thread-safe."""
-
-    send_heartbeat: Callable[[str], None]
-    random: Random
-
-    def explore(self, trip: RoundTrip) -> None:
-        """Perhaps repeat a heartbeat, if the node that responded has another address."""
-        if trip.response.sender.address == trip.address:
-            return
-        chance = REPEAT_CHANCE if trip.request.has_joined else REPEAT_CHANCE_WHILE_JOINING
-        if self.random.random() < chance:
-            self.send_heartbeat(trip.address)
+def should_ask_again(trip: RoundTrip, random: Random) -> bool:
+    """Return whether to send another heartbeat to the address of a round trip at once."""
+    is_load_balancer = trip.response.sender.address != trip.address
+    if not is_load_balancer:
+        return False
+    chance = REPEAT_CHANCE if trip.request.has_joined else REPEAT_CHANCE_WHILE_JOINING
+    return random.random() < chance

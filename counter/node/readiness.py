@@ -19,6 +19,7 @@ from counter.store.store import Store
 
 # Joining usually takes less than this, so a request that arrives this early waits for it.
 HOLD_S = 2.0
+CATCHING_UP = "this node is still catching up; try another one"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,17 +36,17 @@ class Readiness:
         """Return whether this node has joined and trusts its clock, as is usual."""
         return self.tracker.has_joined and not self.peer_clocks.is_own_clock_wrong()
 
-    def is_joining(self) -> bool:
-        """Return whether this node may lack counts. In its first HOLD_S, wait for it to join."""
+    def wait_for_join(self) -> bool:
+        """Return whether this node has joined. In the node's first HOLD_S, wait for it to do so."""
         if not self.tracker.has_joined:
             timeout_s = HOLD_S - self.joiner.uptime_s
             self.progress.wait_until(lambda: self.tracker.has_joined, timeout_s)
-        return not self.tracker.has_joined
+        return self.tracker.has_joined
 
     def require_joined(self) -> None:
         """Raise Rejected if this node may lack some of the cluster's counts."""
-        if self.is_joining():
-            raise Rejected(Reason.NOT_READY, "this node is still catching up; try another one")
+        if not self.wait_for_join():
+            raise Rejected(Reason.NOT_READY, CATCHING_UP)
 
     def require_clock(self) -> None:
         """Raise Rejected if most nodes disagree with this node's clock."""
@@ -58,10 +59,10 @@ class Readiness:
         A joining node that cannot find the cluster counts on its own. But a node that has found it
         may be about to receive a spare replica, and so waits instead of beginning a new one.
         """
-        if self.is_joining():
+        if not self.wait_for_join():
             has_found_cluster = self.joiner.state in (JoinState.FETCHING, JoinState.MEETING_PEERS)
             if needs_counts or has_found_cluster:
-                self.require_joined()
+                raise Rejected(Reason.NOT_READY, CATCHING_UP)
         if needs_clock:
             self.require_clock()
 
