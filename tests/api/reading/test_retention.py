@@ -68,19 +68,19 @@ def test_a_window_beyond_the_retention_is_an_error(data, start_node):
 
 
 def test_a_deleted_window_stays_an_error_when_the_retention_is_raised(expired_data, start_node):
-    node = wait_until_ready(start_node(data=expired_data))
+    node = wait_until_ready(start_node(data=expired_data, keep=["@1d=400"]))
     assert_old_day_is_an_error(node, since="2026-10-08")
     assert node.get("/sum?last=100").json()["total"] == 3
 
 
 def test_a_node_that_joins_later_knows_what_was_deleted(expired_data, start_node):
-    seed = wait_until_ready(start_node(data=expired_data))
+    seed = wait_until_ready(start_node(data=expired_data, keep=["@1d=400"]))
     newcomer = wait_until_ready(start_node(peers=(seed.address,)))
     assert_old_day_is_an_error(newcomer, since="2026-10-08")
 
 
 def test_a_deleted_window_cannot_be_written(expired_data, start_node):
-    node = wait_until_ready(start_node(data=expired_data))
+    node = wait_until_ready(start_node(data=expired_data, keep=["@1d=400"]))
     for path in ("/increment/views/old@1d", "/reset/views/old@1d"):
         assert get_problem(node.post(f"{path}?at=2026-10-07")) == (400, "window-expired")
     assert node.post("/increment/views/old@1d?at=2026-10-08").ok
@@ -118,7 +118,7 @@ def test_last_all_reads_every_window_that_is_kept(clock, node, name, windows):
 
 
 def test_last_all_begins_after_the_deleted_windows(expired_data, start_node):
-    node = wait_until_ready(start_node(data=expired_data))
+    node = wait_until_ready(start_node(data=expired_data, keep=["@1d=400"]))
     for path in ("/count/views/new@1d", "/sum"):
         assert node.get(f"{path}?last=all").json()["windows"][0][0] == "2026-10-08T00:00:00Z"
     assert node.get("/counts?last=all").json()["counts"] == {"views/new@1d": 3}
