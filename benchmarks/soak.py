@@ -304,7 +304,7 @@ def plot(samples: list[Sample], path: Path) -> None:
     ]
     throughput.plot(list(orders)[1:], rates, color="black")
     memory.set(title="Resident memory (MB)")
-    files.set(title="Data file and its write-ahead log (MB)")
+    files.set(title="Data file (MB)")
     records.set(title="Idempotency records", xlabel="minutes")
     throughput.set(title="Exactly-once calls per second (paced)", xlabel="minutes")
     memory.legend(frameon=False)

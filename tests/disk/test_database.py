@@ -9,6 +9,7 @@ import sqlite3
 import pytest
 
 from counter.disk import database
+from counter.disk.backups import back_up
 from counter.errors import ConfigError, DataFileError
 from tests.disk.files import (
     dump,
@@ -68,7 +69,7 @@ def test_files_are_private(path, exists):
     store, file = open_file(path)
     assert is_durable(file, add(store, "visits"))
     modes = {each.name: each.stat().st_mode & 0o777 for each in path.parent.iterdir()}
-    assert modes == dict.fromkeys(["data", "data-wal", "data-shm", "data-lock"], 0o600)
+    assert modes == dict.fromkeys(["data", "data-lock"], 0o600)
     file.close()
 
 
@@ -127,20 +128,40 @@ def test_an_unusable_database_is_refused_with_the_reason(path, statement, messag
     assert read_folder(path.parent) == before
 
 
-def test_an_old_copy_beside_the_log_of_a_crash_is_refused(path, tmp_path):
-    """SQLite would replay the log over the copy, whose other pages are from an earlier time."""
+def test_an_old_copy_beside_the_journal_of_a_crash_is_refused(path, tmp_path, caplog):
+    """SQLite writes the journal's pages over the copy, whose other pages are older."""
     store = new_store()
     fill(store, "c%03d", 200)
     save(path, store)
     shutil.copy(path, tmp_path / "restored")
     add(store, "c050")
     save(path, store)
-    store, file = open_file(path)
-    assert is_durable(file, add(store, "c199"))
-    shutil.copy(tmp_path / "data-wal", tmp_path / "restored-wal")
-    file.close()
+    with contextlib.closing(sqlite3.connect(path)) as db:
+        db.executescript("PRAGMA synchronous = OFF; BEGIN; DELETE FROM meta")
+        shutil.copy(tmp_path / "data-journal", tmp_path / "restored-journal")
     with pytest.raises(DataFileError, match="damaged"):
         load(tmp_path / "restored")
+    assert "copy the backup again" in caplog.text
+
+
+def test_write_ahead_log_of_version_4_0_is_folded_into_the_file(path, tmp_path):
+    store = make_store()
+    load(path)
+    with database.connect(str(path)) as db:
+        db.execute("PRAGMA journal_mode = WAL")
+        meta = database.read_meta(db)._replace(vector=store.vector())
+        database.save(db, meta, store.delta({}).rows, dropped=[])
+        shutil.copy(path, tmp_path / "killed")
+        shutil.copy(tmp_path / "data-wal", tmp_path / "killed-wal")
+
+    back_up(str(tmp_path / "data"), str(tmp_path / "backup"))
+    assert dump(load(tmp_path / "backup")) == dump(store)
+
+    loaded, file = open_file(tmp_path / "killed")
+    assert dump(loaded) == dump(store)
+    assert is_durable(file, add(loaded, "visits"))
+    assert not (tmp_path / "killed-wal").exists()
+    file.close()
 
 
 @pytest.mark.parametrize("trials", [50, pytest.param(2000, marks=pytest.mark.heavy)])
