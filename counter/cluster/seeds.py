@@ -7,7 +7,7 @@ missing seed, so a node that has one does not assume that it is alone.
 import threading
 from collections.abc import Iterable
 
-from counter.errors import PeerError, PeerRefused
+from counter.errors import PeerError, PeerLoading, PeerRefused
 from counter.process import system
 
 NO_RESPONSE = PeerError("no response")
@@ -62,6 +62,10 @@ class Seeds:
             for errors in self._errors.values():
                 missing.update(_find_missing(errors))
         return missing
+
+    def count_loading(self) -> int:
+        """Return how many of the missing seeds have said that they are loading a data file."""
+        return sum(isinstance(error, PeerLoading) for error in self.missing().values())
 
 
 def _find_missing(errors: Errors) -> dict[str, PeerError]:
