@@ -41,3 +41,16 @@ class Handoff:
             has_surplus = len(ownership.spares) > spares_to_keep
             if has_surplus and not ownership.was_given_replica(node_id):
                 ownership.transfer(ownership.spares[-1], node_id)
+
+    def release(self) -> str | None:
+        """Give up the current replica, if there is one, and return it. Call this after close()."""
+        with self._lock:
+            replica = self._ownership.current
+            self._ownership.current = None
+            return replica
+
+    def resume(self, replica: str) -> None:
+        """Continue a replica that the previous run has released, unless another has been begun."""
+        with self._lock:
+            if self._ownership.current is None:
+                self._ownership.current = replica

@@ -1,5 +1,6 @@
 """What operators do every day: restore a backup, restart a node, and stop the cluster."""
 
+import shutil
 from unittest import mock
 
 import pytest
@@ -45,3 +46,52 @@ def test_nodes_that_gave_up_on_a_seed_fail_fresh_reads_once_it_is_loading(networ
     start_loading(network, "h1:1")
     network.run(5)
     assert node.request("GET /count?fresh=true").problem == "peers-dead"
+
+
+# Restarting a lone node
+
+
+def count_once(network, file, seeds=()):
+    """Start a node with a file, increment a counter, stop the node, and return the write's id."""
+    node = network.start("h1:1", seeds, file=file)
+    network.wait_until(node.has_joined, timeout_s=20)
+    write_id = node.increment()
+    network.shut_down("h1:1")
+    return write_id
+
+
+def test_restarts_of_a_lone_node_add_no_rows(network):
+    file = network.new_path()
+    assert len({count_once(network, file) for _ in range(5)}) == 5
+    node = network.start("h1:1", file=file)
+    assert (node.count(), node.store.usage().windows) == (5, 1)
+
+
+@pytest.mark.parametrize("destination", ["original", "elsewhere"])
+def test_a_restored_folder_never_reuses_an_id(network, tmp_path, destination):
+    (tmp_path / "original").mkdir()
+    count_once(network, tmp_path / "original/data")
+    shutil.copytree(tmp_path / "original", tmp_path / "saved")
+    later = count_once(network, tmp_path / "original/data")
+
+    shutil.copytree(tmp_path / "saved", tmp_path / destination, dirs_exist_ok=True)
+    assert count_once(network, tmp_path / destination / "data").replica != later.replica
+
+
+def test_a_lone_node_that_crashed_before_saving_never_reuses_an_id(network):
+    file = network.new_path()
+    count_once(network, file)
+    node = network.start("h1:1", file=file)
+    network.wait_until(node.has_joined)
+    unsaved = node.increment()
+    network.kill("h1:1")
+    assert count_once(network, node.release_file()).replica != unsaved.replica
+
+
+@pytest.mark.parametrize("seed", ["h2:1", "absent:1"])
+def test_a_lone_node_that_is_given_a_seed_begins_a_new_replica(network, seed):
+    """The seed may have started from a clone of the same disk."""
+    file = network.new_path()
+    alone = count_once(network, file)
+    network.start("h2:1")
+    assert count_once(network, file, seeds=[seed]).replica != alone.replica
