@@ -95,3 +95,29 @@ def test_a_lone_node_that_is_given_a_seed_begins_a_new_replica(network, seed):
     alone = count_once(network, file)
     network.start("h2:1")
     assert count_once(network, file, seeds=[seed]).replica != alone.replica
+
+
+# Stopping
+
+
+@pytest.mark.parametrize("network", range(5), indirect=True)
+@pytest.mark.parametrize("gap_s", [0, 2])
+def test_nodes_with_files_stop_quietly_while_a_peer_is_dead(network, disks, trio, caplog, gap_s):
+    for node in trio:
+        node.increment()
+    network.kill("h3:1")
+    network.run(10)
+    for node in trio[:2]:
+        node.stop()
+        network.run(gap_s)
+    network.wait_until(lambda: not network.alive(), timeout_s=2)
+    assert "stopping before" not in caplog.text
+
+
+def test_a_node_that_is_cut_off_warns_although_it_has_a_file(network, disks, trio, caplog):
+    """An operator who is retiring the node must not throw the file away."""
+    network.partition(["h1:1"])
+    trio[0].increment()
+    network.run(10)
+    network.shut_down("h1:1")
+    assert "stopping before" in caplog.text
