@@ -32,6 +32,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} peers, but more nodes are running."
 
+      # A node that is replaced at a new address is no longer scraped, so only its peers miss it.
+      - alert: CounterPeerDead
+        expr: max by (job, address) (counter_peer_dead_seconds) > 600
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.address }} is dead, which blocks fresh reads and erasure.
+            Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
+
       # The number falls whenever the peer confirms anything.
       - alert: CounterIncrementsUnconfirmed
         expr: >

@@ -184,6 +184,7 @@ FAULTS = {
         'up{instance="other"}': "1x20",
         'counter_peers{state="active"}': "0x20",
     },
+    "CounterPeerDead": {'counter_peer_dead_seconds{address="other"}': "0+60x20"},
     "CounterIncrementsUnconfirmed": {
         'counter_peer_unconfirmed_increments{address="other"}': "5x20"
     },
