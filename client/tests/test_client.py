@@ -100,7 +100,7 @@ def test_bounds(counters):
     assert counters.increment("quota@1mo", 5, max=5) == 5
     assert counters.increment("quota@1mo", 0, max=5) == 5
     with pytest.raises(OutOfBounds) as caught:
-        counters.increment("quota@1mo", -6, min=0)
+        counters.increment("quota@1mo", 1, max=5)
     assert caught.value.count == 5
     assert 0 < caught.value.retry_after <= 31 * 86_400
 

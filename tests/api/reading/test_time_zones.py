@@ -89,13 +89,14 @@ def test_a_day_on_which_the_clocks_change_has_its_true_length(
     clock.set(start)
     node = start_node(time_zone=zone)
     seconds = int(hours * 3600)
-    assert node.post("/increment/a@1d?max=0").headers["Retry-After"] == str(seconds)
+    node.post("/increment/quota@1d")
+    assert node.post("/increment/quota@1d?max=1").headers["Retry-After"] == str(seconds)
     for step_s in (-1, 1, seconds - 1, 1):  # on either side of both ends of the day
         clock.now += step_s
         node.post("/increment/a@1d")
     day = node.get(f"/count/a@1d?at={start[:10]}").json()
     assert (day["count"], day["window"]) == (2, {"start": start, "seconds": seconds})
-    assert [count for _, count in node.get("/sum?last=3").json()["windows"]] == [1, 2, 1]
+    assert [count for _, count in node.get("/sum?prefix=a&last=3").json()["windows"]] == [1, 2, 1]
 
 
 def test_the_repeated_hour_is_two_windows(clock, node):
