@@ -1,5 +1,6 @@
 """Routing, methods and error responses."""
 
+from email.utils import parsedate_to_datetime
 from unittest.mock import Mock
 
 import pytest
@@ -11,7 +12,7 @@ INVALID_REQUESTS = """
 GET /conut                        404  no such path; POST /increment[/NAME]
 POST /increment/a%2F..%2Fb        400  no path segment that is . or ..
 GET /count?first=1                400  unknown parameter 'first'; this request takes at, last
-GET /healthz?verbose              400  unknown parameter 'verbose'; this request takes none
+GET /time?verbose                 400  unknown parameter 'verbose'; this request takes none
 GET /counts?limit=1&limit=2       400  limit is given twice
 GET /counts?prefix=%ff            400  not percent-encoded UTF-8
 GET /counts?limit=0               400  limit must be an integer from 1 to 1000
@@ -103,3 +104,20 @@ def test_a_bug_in_a_handler_is_logged_and_returns_500(node, monkeypatch):
     assert node.get("/count").status_code == 500
     log.exception.assert_called_once()
     assert node.get("/healthz").ok
+
+
+@pytest.mark.parametrize("path", ["/count", "/counts?format=csv", "/internal/sync"])
+def test_responses_have_a_date(node, path):
+    assert parsedate_to_datetime(node.get(path).headers["Date"]).tzname() == "UTC"
+
+
+@pytest.mark.parametrize("path", ["/healthz", "/readyz"])
+def test_health_checks_ignore_a_query(node, path):
+    assert node.get(f"{path}?nocache=1&nocache=%ff").ok
+
+
+def test_peers_must_use_post(node, monkeypatch):
+    monkeypatch.setattr("counter.cluster.signing.Signer.accept", Mock())
+    response = node.delete("/internal/heartbeat")
+    assert response.status_code == 404
+    assert "POST" in response.json()["detail"]
