@@ -75,6 +75,14 @@ def _matching(placeholder: str, *, pattern: str, expected: str) -> Syntax:
     return Syntax(placeholder, parse)
 
 
+def _parse_switch(text: str) -> bool:
+    if text.lower() in ("1", "true", "yes", "on"):
+        return True
+    if text.lower() in ("0", "false", "no", "off"):
+        return False
+    raise ValueError("expected true or false")
+
+
 def _normalize_address(text: str) -> str:
     host, port = split_address(text.lower())
     return join_address(host, port)
@@ -96,6 +104,7 @@ COUNT = _integer(low=1, high=1_000_000_000)
 INTERVAL = _seconds(low=0.001, high=10_000_000)
 WAIT = _seconds(low=0, high=1_000_000)
 
+SWITCH = Syntax("BOOLEAN", _parse_switch)
 NAME = Syntax("NAME", str)
 FILE = Syntax("FILE", str)
 ADDRESS = Syntax("HOST:PORT", _normalize_address)

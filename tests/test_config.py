@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from counter.config import SECTIONS, Config, parse_arguments
+from counter.config import SECTIONS, Config, find_misspelled_variables, parse_arguments
 from counter.process.system import split_address
 
 
@@ -41,10 +41,40 @@ def test_arguments_override_the_environment_or_add_to_its_lists(monkeypatch):
     assert (config.port, config.cluster, config.peers) == (2, "my shop", ["a:1", "b:2", "c:3"])
 
 
-@pytest.mark.parametrize("value, is_on", [("1", True), ("True", True), ("0", False), ("", False)])
+@pytest.mark.parametrize(
+    "value, is_on",
+    [("1", True), ("True", True), ("yes", True), ("off", False), ("0", False), ("", False)],
+)
 def test_a_switch_in_the_environment(monkeypatch, value, is_on):
     monkeypatch.setenv("COUNTER_INSECURE", value)
     assert parse_arguments([]).insecure is is_on
+
+
+@pytest.mark.parametrize(
+    "variable, value",
+    [("COUNTER_INSECURE", "ture"), ("COUNTER_PORT", "80a"), ("COUNTER_PEERS", "tcp://a:1")],
+)
+def test_invalid_variable_is_refused_by_name(capsys, monkeypatch, variable, value):
+    monkeypatch.setenv(variable, value)
+    with pytest.raises(SystemExit, match="2"):
+        parse_arguments([])
+    assert f"{variable}: cannot use {value!r}: expected" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "typo, meant",
+    [("PEER", "PEERS"), ("TIMEZONE", "TIME_ZONE"), ("DATA_FILE", "DATA"), ("keep", "KEEP")],
+)
+def test_misspelled_variable_is_matched_with_its_option(typo, meant):
+    variable = f"COUNTER_{typo}"
+    assert find_misspelled_variables([variable]) == {variable: f"COUNTER_{meant}"}
+
+
+def test_variables_of_other_programs_are_not_misspellings():
+    client = ["SERVERS", "TOKEN", "TIMEOUT", "CA"]
+    kubernetes = ["PORT_80_TCP_ADDR", "PEERS_PORT", "PEERS_SERVICE_HOST", "DATA_SERVICE_PORT_HTTP"]
+    variables = [f"COUNTER_{name}" for name in [*client, *kubernetes, "DATA", "VERSION"]]
+    assert find_misspelled_variables([*variables, "PEER"]) == {}
 
 
 def test_the_service_link_of_kubernetes_is_not_a_port(monkeypatch):
@@ -59,7 +89,7 @@ def test_empty_file_name_does_not_disable_tokens(capsys, monkeypatch):
     monkeypatch.setenv("COUNTER_TOKEN_FILE", "")
     with pytest.raises(SystemExit):
         parse_arguments([])
-    assert capsys.readouterr().err.count("--token-file: must not be empty") == 2
+    assert capsys.readouterr().err.count(": must not be empty") == 2
 
 
 # Columns: option, value, expected part of the error message.
