@@ -91,7 +91,7 @@ groups:
         expr: >
           (label_replace(counter_connections / counter_connections_limit,
           "limit", "--max-connections", "", "")
-          or label_replace(counter_counters / counter_counters_limit,
+          or label_replace(counter_counters_in_use / counter_counters_limit,
           "limit", "--max-counters", "", "")
           or label_replace(counter_windows / counter_windows_limit,
           "limit", "--max-windows", "", "")

@@ -197,7 +197,7 @@ FAULTS = {
     },
     "CounterDataNotSaved": {"counter_data_ok": "0x20"},
     "CounterClocksDiffer": {'counter_peer_clock_skew_seconds{address="other"}': "-60x20"},
-    "CounterLimitNear": {"counter_counters": "9x20", "counter_counters_limit": "10x20"},
+    "CounterLimitNear": {"counter_counters_in_use": "9x20", "counter_counters_limit": "10x20"},
 }
 
 

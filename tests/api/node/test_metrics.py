@@ -5,11 +5,11 @@ import time
 from prometheus_client.parser import text_string_to_metric_families
 
 from counter import __version__
-from tests.helpers import UNREACHABLE, add, wait_until
+from tests.helpers import wait_until
 
 
 def read_metrics(text):
-    """Return {(name, labels, …): value}, such as {("counter_value", "visits"): 1.0}."""
+    """Return {(name, labels, …): value}, such as {("counter_peers", "active"): 1.0}."""
     metrics = {}
     for family in text_string_to_metric_families(text):
         assert family.documentation
@@ -21,12 +21,10 @@ def read_metrics(text):
 
 
 def test_sizes_and_limits_are_exported(node):
-    node.post("/increments", json={"visits": 5, 'quote"and\\backslash': 1, "a@1h": 2})
+    node.post("/increments", json={"visits": 5, "orders": 1, "a@1h": 2})
     response = node.get("/metrics")
     assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
     metrics = read_metrics(response.text)
-    assert metrics["counter_value", "visits"] == 5
-    assert metrics["counter_value", 'quote"and\\backslash'] == 1
     assert metrics["counter_counters",] == 3
     assert metrics["counter_counters_limit",] == 100_000
     assert metrics["counter_windows",] == 3  # a plain counter has one, too
@@ -41,14 +39,12 @@ def test_the_process_is_described(node):
     assert 0 < metrics["process_cpu_seconds_total",] <= time.process_time()
 
 
-def test_only_the_first_1000_counters_are_exported(node):
-    for start in (0, 1000):
-        names = [f"counter-{number:04}" for number in range(start, start + 1000)]
-        node.post("/increments", json=dict.fromkeys(names, 1))
+def test_counters_of_past_windows_are_not_in_use(node):
+    last_week = int(time.time()) - 7 * 86_400
+    node.post("/increments", json={"plain": 1, "past@1d": [[last_week, 1]]})
     metrics = read_metrics(node.get("/metrics").text)
-    names = [name for name, *_ in metrics]
-    assert names.count("counter_value") == 1000
-    assert ("counter_value", "counter-0999") in metrics
+    assert metrics["counter_counters",] == 2
+    assert metrics["counter_counters_in_use",] == 1
 
 
 def test_requests_are_counted_by_route_and_status(node):
@@ -80,9 +76,3 @@ def test_peer_and_data_file_status_are_exported(start_node, tmp_path):
     assert ("counter_data_ok",) not in metrics
     metrics = read_metrics(node.get("/metrics").text)
     assert metrics["counter_data_ok",] == 1
-
-
-def test_a_node_that_may_lack_counts_exports_no_values(start_node):
-    node = start_node(peers=[UNREACHABLE])
-    add(node.app.store, "visits")
-    assert "counter_value" not in node.get("/metrics").text
