@@ -264,7 +264,7 @@ def test_alerts_and_panels_use_existing_metrics(start_node, tmp_path):
     names = set(re.findall(r"\b(?:counter|process)_[a-z_]+", text))
     assert len(names) > 15
     for name in names:
-        assert f"# TYPE {name} " in metrics
+        assert f"# TYPE {name.removesuffix('_bucket')} " in metrics
 
 
 def test_panel_of_writes_selects_the_routes_that_write():

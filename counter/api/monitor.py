@@ -1,10 +1,12 @@
 """Statistics and warnings about requests, for GET /metrics, GET /peers and the log."""
 
+import copy
 import logging
 import threading
 from collections import defaultdict
 from dataclasses import dataclass
 
+from counter.api.histogram import Histogram
 from counter.errors import Reason, Rejected
 from counter.process.logs import Throttle
 from counter.process.system import Clock
@@ -28,19 +30,26 @@ class Monitor:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._log = Throttle(log, clock)
-        self._lock = threading.Lock()  # guards `_responses`
+        self._lock = threading.Lock()  # guards `_responses` and `_durations`
         self._responses: dict[tuple[str, int], int] = defaultdict(int)
+        self._durations: dict[str, Histogram] = defaultdict(Histogram)
         self._warning: LimitWarning | None = None
 
-    def record_response(self, route: str, status: int) -> None:
-        """Count a response."""
+    def record_response(self, route: str, status: int, duration_s: float) -> None:
+        """Count a response, and the time that the node took to prepare it."""
         with self._lock:
             self._responses[route, status] += 1
+            self._durations[route].observe(duration_s)
 
     def count_responses(self) -> dict[tuple[str, int], int]:
         """Return the number of responses so far, by route and status."""
         with self._lock:
             return dict(self._responses)
+
+    def copy_durations(self) -> dict[str, Histogram]:
+        """Return a histogram of the requests' durations so far, by route."""
+        with self._lock:
+            return copy.deepcopy(self._durations)
 
     def record_rejection(self, rejected: Rejected) -> None:
         """Log a rejection if it shows that this node is full, or that a peer is misconfigured."""

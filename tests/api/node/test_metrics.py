@@ -1,10 +1,12 @@
 """GET /metrics, checked with the Prometheus parser."""
 
+import math
 import time
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from counter import __version__
+from counter.api.histogram import Histogram
 from tests.helpers import wait_until
 
 
@@ -76,3 +78,21 @@ def test_peer_and_data_file_status_are_exported(start_node, tmp_path):
     assert ("counter_data_ok",) not in metrics
     metrics = read_metrics(node.get("/metrics").text)
     assert metrics["counter_data_ok",] == 1
+
+
+def test_latency_is_a_histogram_by_route(node):
+    node.get("/count/a")
+    node.get("/count/b?x=1")
+    metrics = read_metrics(node.get("/metrics").text)
+    assert metrics["counter_http_request_duration_seconds_bucket", "/count[/NAME]", "+Inf"] == 2
+    assert metrics["counter_http_request_duration_seconds_count", "/count[/NAME]"] == 2
+    assert ("counter_http_request_duration_seconds_sum", "/count[/NAME]") in metrics
+
+
+def test_a_bucket_counts_every_duration_up_to_its_bound():
+    histogram = Histogram()
+    for duration_s in (0.25, 0.5, 1000):
+        histogram.observe(duration_s)
+    buckets = histogram.cumulative_counts()
+    assert [buckets[bound] for bound in (0.1, 0.25, 1.0, math.inf)] == [0, 1, 2, 3]
+    assert histogram.sum_s == 1000.75
