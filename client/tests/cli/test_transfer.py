@@ -240,3 +240,27 @@ def test_import_reports_every_row_that_a_node_would_reject(run, load):
 def test_file_of_another_kind_is_explained(run, tmp_path, content):
     (tmp_path / "file").write_bytes(content)
     assert "must be CSV in UTF-8" in run("import", tmp_path / "file").stderr
+
+
+@pytest.mark.parametrize("option", ["--add", "--set"])
+def test_export_keeps_its_dates_in_another_time_zone(run, load, option):
+    month = day(40).replace(day=1)
+    lines = [
+        f"daily@1d,{day(3)}T00:00:00+02:00,1",
+        f"daily@1d,{day(2)}T01:00:00+03:00,2",  # Summer time has skipped midnight, as in Cairo.
+        f"hourly@1h,{day(2)}T00:00:00Z,3",
+        f"monthly@1mo,{month}T00:00:00Z,4",
+    ]
+    with run_node("--time-zone", "America/Phoenix") as url:
+        assert load(*lines, options=[option, "--servers", url]).status == 0
+        assert run("export", "--servers", url).stdout.splitlines()[1:] == [
+            f"daily@1d,{day(3)}T00:00:00-07:00,1",
+            f"daily@1d,{day(2)}T00:00:00-07:00,2",
+            f"hourly@1h,{day(3)}T17:00:00-07:00,3",
+            f"monthly@1mo,{month}T00:00:00-07:00,4",
+        ]
+
+
+def test_midnight_is_an_instant_in_a_file_of_events(run, load):
+    load(f"events@1d,{day(2)}T00:00:00+02:00,1", f"events@1d,{day(2)}T00:01:40+02:00,1")
+    assert run("get", "events@1d", "--at", day(3)).stdout == "2\n"
