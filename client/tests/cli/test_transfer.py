@@ -20,7 +20,7 @@ def load(run, tmp_path):
     """A function that imports the given lines."""
 
     def load(*lines, options=()):
-        (tmp_path / "counts.csv").write_text("\n".join(lines))
+        (tmp_path / "counts.csv").write_text("".join(f"{line}\n" for line in lines))
         return run("import", tmp_path / "counts.csv", *options)
 
     return load
@@ -55,7 +55,8 @@ def test_repeated_import_adds_nothing_and_says_so(run, load):
     assert load(*lines) == (0, "rows imported: 2\n", "")
     assert load(*lines).status == 1
     repeated = load(*lines, options=["--add"])
-    assert repeated == (0, "rows imported: 0\nrows added by an earlier run: 2\n", "")
+    assert repeated.status == 1
+    assert "nothing was imported" in repeated.stderr
     assert run("ls", "again/").stdout == "again/a\t10\nagain/b@1d\t21\n"
 
 
@@ -73,9 +74,10 @@ def test_import_asks_what_to_do_with_an_existing_counter(run, load, option, tota
     assert status == 1
     assert "use --add to add to them, or --set to replace" in errors
     assert run("get", name, "--last", 3).stdout == "1000\n"
-    for _ in range(2):
-        assert load(*next_file, options=[option]).status == 0
-        assert run("get", name, "--last", 3).stdout == f"{total}\n"
+    assert load(*next_file, options=[option]).status == 0
+    assert run("get", name, "--last", 3).stdout == f"{total}\n"
+    load(*next_file, options=[option])
+    assert run("get", name, "--last", 3).stdout == f"{total}\n"
 
 
 def test_corrected_file_is_added_to_a_counter_that_was_deleted(run, load):
@@ -90,7 +92,9 @@ def test_corrected_file_is_added_to_a_counter_that_was_deleted(run, load):
 def test_set_loads_a_file_again(run, load):
     load("reloaded,5")
     run("delete", "reloaded")
-    assert "added by an earlier run: 1" in load("reloaded,5").stdout
+    repeated = load("reloaded,5", options=["--add"])
+    assert repeated.status == 1
+    assert "use --set" in repeated.stderr
     load("reloaded,5", options=["--set"])
     assert run("get", "reloaded").stdout == "5\n"
 
@@ -213,7 +217,7 @@ def test_simultaneous_imports_count_once(run, load, monkeypatch):
         return write_rows(*args, **options)
 
     monkeypatch.setattr(Counters, "write_rows", let_another_import_finish_first)
-    assert "added by an earlier run: 1" in load("raced,5").stdout
+    assert "an earlier run" in load("raced,5").stderr
     assert run("get", "raced").stdout == "5\n"
 
 
@@ -264,3 +268,23 @@ def test_export_keeps_its_dates_in_another_time_zone(run, load, option):
 def test_midnight_is_an_instant_in_a_file_of_events(run, load):
     load(f"events@1d,{day(2)}T00:00:00+02:00,1", f"events@1d,{day(2)}T00:01:40+02:00,1")
     assert run("get", "events@1d", "--at", day(3)).stdout == "2\n"
+
+
+def test_file_that_is_cut_off_within_a_number_is_refused(run, tmp_path):
+    (tmp_path / "cut.csv").write_text("cut/a,1500\ncut/b,15")
+    status, _, errors = run("import", tmp_path / "cut.csv")
+    assert status == 1
+    assert "cut off" in errors
+    assert run("ls", "cut/").stdout == ""
+
+
+def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, monkeypatch):
+    with run_node("--max-counters", "2") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        load("a,1", "other,1")
+        assert "skipped: 1" in load("a,5", "b,5", options=["--add", "--skip-rejected"]).stdout
+        run("delete", "other")
+        wait_until(lambda: load("b,5", options=["--dry-run"]).status == 0)
+        status, _, errors = load("a,5", "b,5", options=["--add"])
+    assert status == 1
+    assert "use --set" in errors
