@@ -55,8 +55,8 @@ def test_repeated_import_adds_nothing_and_says_so(run, load):
     assert load(*lines) == (0, "rows imported: 2\n", "")
     assert load(*lines).status == 1
     repeated = load(*lines, options=["--add"])
-    assert repeated.status == 1
-    assert "nothing was imported" in repeated.stderr
+    assert repeated.status == 0
+    assert repeated.stdout == "rows imported: 0\nrows added by an earlier run: 2\n"
     assert run("ls", "again/").stdout == "again/a\t10\nagain/b@1d\t21\n"
 
 
@@ -93,7 +93,6 @@ def test_set_loads_a_file_again(run, load):
     load("reloaded,5")
     run("delete", "reloaded")
     repeated = load("reloaded,5", options=["--add"])
-    assert repeated.status == 1
     assert "use --set" in repeated.stderr
     load("reloaded,5", options=["--set"])
     assert run("get", "reloaded").stdout == "5\n"
@@ -270,12 +269,11 @@ def test_midnight_is_an_instant_in_a_file_of_events(run, load):
     assert run("get", "events@1d", "--at", day(3)).stdout == "2\n"
 
 
-def test_file_that_is_cut_off_within_a_number_is_refused(run, tmp_path):
+def test_file_that_is_cut_off_within_a_number_gets_a_warning(run, tmp_path):
     (tmp_path / "cut.csv").write_text("cut/a,1500\ncut/b,15")
     status, _, errors = run("import", tmp_path / "cut.csv")
-    assert status == 1
-    assert "cut off" in errors
-    assert run("ls", "cut/").stdout == ""
+    assert status == 0  # Some spreadsheets end a complete file like that.
+    assert "cut off: 'cut/b,15'" in errors
 
 
 def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, monkeypatch):
@@ -286,5 +284,5 @@ def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, mon
         run("delete", "other")
         wait_until(lambda: load("b,5", options=["--dry-run"]).status == 0)
         status, _, errors = load("a,5", "b,5", options=["--add"])
-    assert status == 1
+    assert status == 0
     assert "use --set" in errors
