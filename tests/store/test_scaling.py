@@ -1,0 +1,46 @@
+"""The work for one counter does not grow with its square, or with other callers' counters."""
+
+from unittest.mock import Mock, create_autospec
+
+from counter.crdt import blocks, uniques
+from counter.model.retention import Scope
+from counter.store import garbage
+from tests.helpers import HOUR, NOW, add, delete, new_store, send
+
+
+def test_a_counter_with_many_shards_loads_and_deletes_in_linear_time(monkeypatch):
+    shards = 200
+    monkeypatch.setattr(uniques, "HASHES_PER_SHARD", 1)
+    source = new_store()
+    for number in range(shards):
+        add(source, "users@1d:unique", f"user {number}")
+    last_written = Mock(wraps=blocks.last_written)
+    monkeypatch.setattr(blocks, "last_written", last_written)
+
+    store = new_store()
+    send(source, store)
+    delete(store, "users@1d:unique")
+    assert last_written.call_count < 10 * shards
+
+
+def expire_many_widths(store, widths):
+    for seconds in range(1, widths + 1):
+        add(store, f"job@{seconds}s", now=NOW - HOUR)
+    store.collector.expire_windows(frozenset([()]), as_of=NOW, now=NOW)
+    assert store.usage().counters == 0
+
+
+def test_a_read_ignores_the_cutoffs_of_other_widths(monkeypatch):
+    store = new_store()
+    expire_many_widths(store, widths=50)
+    includes = create_autospec(Scope.includes, side_effect=Scope.includes)
+    monkeypatch.setattr(Scope, "includes", includes)
+    store.snapshots.take("views@1d", NOW)
+    assert includes.call_count == 0
+
+
+def test_expiry_does_not_visit_every_counter_for_every_width(monkeypatch):
+    width_of = Mock(wraps=garbage.width_of)
+    monkeypatch.setattr(garbage, "width_of", width_of)
+    expire_many_widths(new_store(), widths=50)
+    assert width_of.call_count < 5 * 50
