@@ -1,0 +1,88 @@
+"""A large report is read page by page, and the counters may change between its pages."""
+
+import time
+from unittest.mock import Mock
+
+import pytest
+import requests
+
+from counter.api import export, selection
+from counter.store import snapshots
+from tests.helpers import HOUR, NOW, add, delete, get_problem
+
+DAY = 24 * HOUR
+
+
+@pytest.fixture
+def store(clock, node, monkeypatch):
+    """The node's store, with five counters that were written 50 days ago, in pages of two."""
+    monkeypatch.setattr(snapshots, "COUNTERS_PER_PAGE", 2)
+    monkeypatch.setattr(selection, "COUNTERS_PER_STREAMED_PAGE", 2)
+    for name in "abcde":
+        add(node.app.store, f"{name}@1d", at=NOW - 50 * DAY)
+    return node.app.store
+
+
+@pytest.fixture
+def between_pages(monkeypatch):
+    """A mock that is called between two pages of a report."""
+    sleep = Mock()
+    monkeypatch.setattr(snapshots, "time", Mock(wraps=time, sleep=sleep, monotonic=lambda: 0))
+    return sleep
+
+
+def at_first_row(monkeypatch, action):
+    """Run `action` when an export reaches the counter a@1d."""
+
+    def escape_name(name):
+        if name == "a@1d":
+            action()
+        return name
+
+    monkeypatch.setattr(export, "_escape_name", escape_name)
+
+
+def expire(store):
+    store.collector.expire_windows(frozenset([("@1d=1",)]), as_of=NOW, now=NOW)
+
+
+def test_writes_between_pages_neither_skip_nor_repeat_a_counter(store, node, between_pages):
+    def write(_seconds):
+        delete(store, "a@1d")
+        delete(store, "c@1d")
+
+    between_pages.side_effect = write
+    counts = node.get("/counts?last=90").json()["counts"]
+    assert counts == {"a@1d": 1, "b@1d": 1, "d@1d": 1, "e@1d": 1}
+
+
+def test_a_page_without_matches_does_not_end_a_report(store, node):
+    add(store, "z")
+    assert node.get("/counts?window=none").json()["counts"] == {"z": 1}
+
+
+@pytest.mark.parametrize("route", ["/sum?", "/counts?", "/counts?by=1&", "/counts?format=csv&"])
+def test_a_report_fails_if_its_period_expires_between_pages(route, store, node, between_pages):
+    between_pages.side_effect = lambda _seconds: expire(store)
+    assert get_problem(node.get(f"{route}last=90")) == (400, "window-expired")
+
+
+def test_an_export_copies_each_page_only_when_it_is_needed(store, node, monkeypatch):
+    at_first_row(monkeypatch, lambda: delete(store, "d@1d"))
+    _header, *rows = node.get("/counts?format=csv").text.splitlines()
+    assert [row[0] for row in rows] == ["a", "b", "c", "e"]
+
+
+@pytest.mark.parametrize(
+    ("period", "change"),
+    [
+        ("&last=90", expire),
+        ("&last=all", expire),
+        ("&last=90", lambda store: add(store, "z@1h")),
+        ("", lambda store: add(store, "z@1d:unique", "alice")),
+    ],
+)
+def test_an_export_that_would_be_wrong_is_cut_off(period, change, store, node, monkeypatch):
+    at_first_row(monkeypatch, lambda: change(store))
+    with pytest.raises(requests.exceptions.ChunkedEncodingError):
+        node.get(f"/counts?format=csv{period}")
