@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from counter.api.monitor import WARNING_S, Monitor
+from counter.api.node.monitor import WARNING_S, Monitor
 from counter.errors import Reason, Rejected
 from tests.helpers import write_private
 

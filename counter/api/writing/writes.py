@@ -6,11 +6,11 @@ follow the same steps.
 
 from collections.abc import Iterable
 
-from counter.api.keys import parse_key
-from counter.api.monitor import Monitor
+from counter.api.node.monitor import Monitor
 from counter.api.params import Query
 from counter.api.router import Request
-from counter.api.write_concerns import CONCERN_PARAMETERS, Confirmation
+from counter.api.writing.keys import parse_key
+from counter.api.writing.write_concerns import CONCERN_PARAMETERS, Confirmation
 from counter.crdt.uniques import MAX_EXACT
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response

@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 
 from counter import __version__
-from counter.api.freshness import Freshness
-from counter.api.monitor import Monitor
-from counter.api.reads import Reader
+from counter.api.node.monitor import Monitor
+from counter.api.reading.freshness import Freshness
+from counter.api.reading.reads import Reader
 from counter.api.router import Request
 from counter.cluster.clocks import PeerClocks
 from counter.cluster.membership import Peer, PeerState, PeerTable

@@ -6,7 +6,7 @@ import threading
 from collections import defaultdict
 from dataclasses import dataclass
 
-from counter.api.histogram import Histogram
+from counter.api.node.histogram import Histogram
 from counter.errors import Reason, Rejected
 from counter.process.logs import Throttle
 from counter.process.system import Clock
