@@ -64,8 +64,10 @@ class Seeds:
         return missing
 
     def count_loading(self) -> int:
-        """Return how many of the missing seeds have said that they are loading a data file."""
-        return sum(isinstance(error, PeerLoading) for error in self.missing().values())
+        """Return how many seeds have so far said only that they are loading a data file."""
+        with self._lock:
+            latest = [error for errors in self._errors.values() for error in errors.values()]
+        return sum(isinstance(error, PeerLoading) for error in latest)
 
 
 def _find_missing(errors: Errors) -> dict[str, PeerError]:

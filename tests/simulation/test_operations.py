@@ -39,13 +39,16 @@ def test_nodes_stop_waiting_for_a_seed_that_dies_while_loading(network):
     network.wait_until(network.is_healthy, timeout_s=20)
 
 
-def test_nodes_that_gave_up_on_a_seed_fail_fresh_reads_once_it_is_loading(network):
+def test_empty_nodes_that_gave_up_on_a_seed_fail_fresh_reads_until_it_responds(network):
     for address in ("h2:1", "h3:1"):
-        node = network.start(address, ["h1:1", "h2:1", "h3:1"])
+        network.start(address, ["h1:1", "h2:1", "h3:1"])
     network.run(30)
-    start_loading(network, "h1:1")
+    for node in network.alive():
+        assert "correct --peers" in node.request("GET /count/a?fresh=true").body["detail"]
+
+    network.start("h1:1").increment(amount=42)
     network.run(5)
-    assert node.request("GET /count?fresh=true").problem == "peers-dead"
+    assert node.request("GET /count/a?fresh=true").body["count"] == 42
 
 
 # Restarting a lone node

@@ -26,7 +26,8 @@ def keep_dates_of_export(rows: list[Row]) -> list[Row]:
     """Replace the starts of days, weeks and months with dates, unless any has a time of day."""
     dated_rows = []
     for row in rows:
-        if row.at is None or not row.name.endswith(CALENDAR_UNITS):
+        is_unix_time = str(row.at).isdecimal()
+        if row.at is None or is_unix_time or not row.name.endswith(CALENDAR_UNITS):
             dated_rows.append(row)
         elif start := START_OF_DAY.fullmatch(str(row.at)):
             dated_rows.append(Row(row.name, start["date"], row.amount))

@@ -1,6 +1,7 @@
 """`counter import` and `counter export`."""
 
 import re
+import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
@@ -262,6 +263,11 @@ def test_export_keeps_its_dates_in_another_time_zone(run, load, option):
             f"hourly@1h,{day(3)}T17:00:00-07:00,3",
             f"monthly@1mo,{month}T00:00:00-07:00,4",
         ]
+
+
+def test_row_with_a_unix_time_does_not_move_the_dates_of_an_export(run, load):
+    load(f"mixed/a@1d,{day(2)}T00:00:00+02:00,1", f"mixed/b@1d,{time.time():.0f},1")
+    assert run("get", "mixed/a@1d", "--at", day(2)).stdout == "1\n"
 
 
 def test_midnight_is_an_instant_in_a_file_of_events(run, load):

@@ -17,6 +17,7 @@ from counter.cluster.tracker import SyncTracker
 from counter.crdt.table import WriteId
 from counter.errors import Invalid, Reason, Rejected
 from counter.node.barrier import SyncBarrier
+from counter.node.joining import Joiner
 from counter.node.readiness import Readiness
 from counter.process.system import Clock
 from counter.process.threads import Progress
@@ -34,6 +35,7 @@ class Freshness:
     seeds: Seeds
     tracker: SyncTracker
     barrier: SyncBarrier
+    joiner: Joiner
     readiness: Readiness
     clock: Clock
     progress: Progress
@@ -111,11 +113,11 @@ class Freshness:
             advice = f"restart a dead node, or if it is gone, run `counter forget {dead[0]}`"
             raise _out_of_reach(dead, advice)
 
+        # Nodes that began without any counts may have found each other, but not the real cluster.
+        has_found_nobody = not peers and not self.tracker.has_full_copy
         missing_seeds = list(self.seeds.missing())
-        if self.seeds.count_loading() > 0:
-            raise _out_of_reach(missing_seeds, "wait until the seed has loaded its data file")
-        if missing_seeds and not peers and not self.tracker.has_full_copy:
-            raise _out_of_reach(missing_seeds, "start the seed, or correct --peers")
+        if missing_seeds and (has_found_nobody or self.joiner.has_begun_empty):
+            raise _out_of_reach(missing_seeds, "wait for the seed to start, or correct --peers")
 
 
 def _out_of_reach(addresses: list[str], advice: str) -> Rejected:
