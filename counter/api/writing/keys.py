@@ -17,7 +17,7 @@ import re
 
 from counter.api.params import DECIMAL, parse_integer
 from counter.api.router import Request
-from counter.crdt.idempotency import NO_QUOTA, Key
+from counter.crdt.idempotency import NO_QUOTA, PUBLIC_QUOTA, Key
 from counter.errors import Invalid, Reason, Rejected
 from counter.model.names import DAY_S
 from counter.model.windows import MAX_AHEAD_S
@@ -67,6 +67,36 @@ def parse_key(request: Request, write: Write, default_ttl_s: float) -> Key:
     )
     if "idempotency-time" in headers:
         key.sent_at = _parse_sent_at(headers["idempotency-time"], write.now)
+    return key
+
+
+def parse_public_key(request: Request, now: float) -> Key | None:
+    """Return the idempotency key of a caller that has only the `count` permission.
+
+    Such a key lets a proxy retry a page view. Anyone may send one, so it lasts only MIN_TTL_S,
+    applies to a single counter, and never matches the key of a caller that may write.
+
+    Returns:
+        The key, or None for a unique counter, where a repeated member counts once anyway.
+
+    Raises:
+        Rejected: A header is malformed, or Idempotency-Time is in the future.
+    """
+    if request.name.width.is_unique:
+        return None
+
+    headers = request.http.headers
+    text = _parse_key_text(headers["idempotency-key"])
+    counter = request.name.counter
+    key = Key(
+        digest=_digest(PUBLIC_QUOTA, request.grant.is_anonymous, counter, text),
+        request=_digest(counter),
+        ttl_s=MIN_TTL_S,
+        quota=PUBLIC_QUOTA,
+    )
+    if "idempotency-time" in headers:
+        sent_at = _parse_sent_at(headers["idempotency-time"], now)
+        key.sent_at = min(sent_at, now)  # A later time would make the key last longer.
     return key
 
 

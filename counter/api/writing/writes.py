@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from counter.api.node.monitor import Monitor
 from counter.api.params import Query
 from counter.api.router import Request
-from counter.api.writing.keys import parse_key
+from counter.api.writing.keys import parse_key, parse_public_key
 from counter.api.writing.write_concerns import CONCERN_PARAMETERS, Confirmation
 from counter.crdt.uniques import MAX_EXACT
 from counter.errors import Invalid
@@ -108,7 +108,9 @@ class WriteParser:
         has_key = "idempotency-key" in request.http.headers
         if not self._readiness.can_serve_anything():
             self._wait_until_writable(write, has_key=has_key)
-        if has_key and entries:
+        if has_key and request.overflow:
+            write.key = parse_public_key(request, write.now)
+        elif has_key and entries:
             write.key = parse_key(request, write, self._default_ttl_s)
         return write
 

@@ -122,20 +122,19 @@ def test_count_token_can_add_one_but_not_read(node):
 
 @pytest.mark.parametrize("headers, status", [({}, 401), (ACME, 403)])
 @pytest.mark.parametrize(
-    "path, body, key",
+    "path, body",
     [
-        ("/increment/likes/a?amount=1", None, None),
-        ("/increment/likes/a", "amount=5", None),
-        ("/increment/likes/a", None, "key"),
-        ("/increment/likes/a@1d", None, None),
-        ("/increment/views/a", None, None),
-        ("/increment/views/a@1h", None, None),
-        ("/increments", '{"likes/a": 1}', None),
-        ("/reset/likes/a", None, None),
+        ("/increment/likes/a?amount=1", None),
+        ("/increment/likes/a", "amount=5"),
+        ("/increment/likes/a@1d", None),
+        ("/increment/views/a", None),
+        ("/increment/views/a@1h", None),
+        ("/increments", '{"likes/a": 1}'),
+        ("/reset/likes/a", None),
     ],
 )
-def test_count_allows_only_a_bare_increment(node, path, body, key, headers, status):
-    response = node.post(path, data=body, headers={**headers, "Idempotency-Key": key})
+def test_count_allows_only_a_bare_increment(node, path, body, headers, status):
+    response = node.post(path, data=body, headers=headers)
     assert response.status_code == status
 
 
