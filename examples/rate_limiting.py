@@ -8,6 +8,7 @@
 Set COUNTER_SERVERS to use nodes other than localhost:8080.
 """
 
+import ipaddress
 import logging
 import math
 import time
@@ -22,9 +23,20 @@ LIMIT = parse("5/minute")
 limiter = FixedWindowRateLimiter(AsyncCounterStorage("async+counter://"))
 
 
+def identify_visitor(host: str) -> str:
+    """Return an IPv4 address, or the /64 network within which an IPv6 visitor can move freely."""
+    try:
+        address = ipaddress.IPv6Address(host)
+    except ValueError:
+        return host
+    if address.ipv4_mapped:  # A dual-stack socket reports 192.0.2.7 as ::ffff:192.0.2.7.
+        return str(address.ipv4_mapped)
+    return str(ipaddress.IPv6Network((address, 64), strict=False))
+
+
 async def enforce_limit(request: Request) -> None:
     """Respond with 429 if the visitor is over the limit. During an outage, admit everyone."""
-    visitor = request.client.host if request.client else "unknown"
+    visitor = identify_visitor(request.client.host) if request.client else "unknown"
     try:
         is_admitted = await limiter.hit(LIMIT, visitor)
         if is_admitted:

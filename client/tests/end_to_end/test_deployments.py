@@ -136,6 +136,18 @@ def test_page_views_example(serve, counter_node):
         }
 
 
+@pytest.mark.parametrize(
+    "address, is_one_visitor",
+    [("2001:db8::{}", True), ("2001:db8:{}::1", False), ("::ffff:192.0.2.{}", False)],
+)
+def test_rate_limiting_example_limits_ipv6_by_network(serve, counter_node, address, is_one_visitor):
+    # uvicorn trusts this header in requests from the same machine.
+    headers = [{"X-Forwarded-For": address.format(number)} for number in range(1, 12)]
+    with serve(counter_node, "uvicorn", "rate_limiting:app", "--port", "0") as url:
+        statuses = {requests.get(url, headers=each).status_code for each in headers}
+    assert statuses == ({200, 429} if is_one_visitor else {200})
+
+
 def test_rate_limiting_example(serve, counter_node):
     with serve(counter_node, "uvicorn", "rate_limiting:app", "--port", "0") as url:
         responses = [requests.get(url) for _ in range(11)]  # enough for two windows
