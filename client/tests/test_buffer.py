@@ -1,7 +1,6 @@
 """The buffer counts exactly once across node failures, forks and process exits."""
 
 import enum
-import json
 import subprocess
 import sys
 import textwrap
@@ -156,17 +155,6 @@ def test_thread_ends_when_nothing_is_left(counters):
 def test_invalid_amount_fails_in_the_caller(counters):
     with pytest.raises(TypeError):
         counters.buffer().add("a", 1.5)
-
-
-def test_each_sum_goes_to_its_counters_node(scripted_node):
-    nodes = [scripted_node(COUNTED) for _ in range(3)]
-    with Counters(map(str, nodes), **GENEROUS_TIMEOUTS) as counters:
-        with counters.buffer(interval=60) as buffer:
-            for number in range(100):
-                buffer.add(f"spread/{number}")
-        for node in nodes:
-            [request] = node.requests
-            assert {counters.node_for(name) for name in json.loads(request.body)} == {str(node)}
 
 
 def test_more_sums_than_fit_in_one_request(counters):

@@ -47,7 +47,6 @@ class Request:
 
     Attributes:
         query: The query parameters. Parameters whose value is None are omitted.
-        routing_name: The counter name that determines which node is tried first.
         is_report: The request reads many counters, so an attempt may exceed the usual timeout.
         is_lenient: The request is a batch, and the node should skip and list any invalid entries
             instead of rejecting the whole batch.
@@ -57,7 +56,6 @@ class Request:
     method: str
     path: str
     query: dict[str, Any] = field(default_factory=dict)
-    routing_name: str = ""
     body: bytes | None = None
     key: IdempotencyKey | None = None
     is_report: bool = False

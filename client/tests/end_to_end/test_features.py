@@ -3,8 +3,7 @@
 import json
 
 import pytest
-from counter_client import Counters, OutOfBounds
-from scripted_node import COUNTED, GENEROUS_TIMEOUTS
+from counter_client import OutOfBounds
 
 
 def test_members_count_once_and_totals_are_unions(counters):
@@ -37,17 +36,6 @@ def test_a_batch_names_the_limit_that_it_hits(counters):
     with pytest.raises(OutOfBounds) as caught:
         counters.increment_many(batch)
     assert (caught.value.name, caught.value.count, caught.value.retry_after) == ("both/user", 1, 0)
-
-
-def test_a_batch_goes_to_the_node_of_its_first_limit(scripted_node):
-    nodes = {str(node): node for node in (scripted_node(COUNTED) for _ in range(3))}
-    counters = Counters(nodes, **GENEROUS_TIMEOUTS)
-    for user in range(20):
-        counters.increment_many(
-            {f"a/{user}": {"amount": 1}, "team": {"max": 9}, f"b/{user}": {"max": 1}}
-        )
-    assert len(nodes[counters.node_for("team")].requests) == 20
-    counters.close()
 
 
 def test_the_command_has_all_three(run):
