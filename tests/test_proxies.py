@@ -22,7 +22,7 @@ pytestmark = pytest.mark.heavy
 DEPLOY = PROGRAM.parent / "deploy"
 TOKENS = "write owner\ncount - views/@1d\nread - views/"
 OWNER = {"Authorization": "Bearer owner"}
-NAMES = [f"views/{number}@1d" for number in range(20)]  # enough to reach every node
+NAMES = [f"views/{number}@1d" for number in range(20)]
 
 
 def find_free_port():
@@ -95,6 +95,14 @@ class Cluster:
         self._processes[address] = self._start(address)
         self._wait_until_ready()
 
+    @contextlib.contextmanager
+    def freeze(self, address):
+        self._processes[address].send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._processes[address].send_signal(signal.SIGCONT)
+
     def _start(self, address):
         return self._start_process(f"--port={address.partition(':')[2]}", *self._options)
 
@@ -141,27 +149,41 @@ def test_rolling_restart_loses_no_request(proxy, cluster, recipe):
         finally:
             done.set()
     statuses = sum(results, Counter())
-    if recipe == "Caddyfile":
-        # The kernel resets a connection that arrives just as a node closes its port, and Caddy
-        # cannot repeat an anonymous write, which has no key.
-        assert statuses.pop(502, 0) <= len(cluster.addresses)
     assert statuses == {200: count_views(proxy)}
 
 
-def test_every_spelling_of_a_name_reaches_the_same_node(proxy):
-    replicas = set()
-    for page in range(20):
-        spellings = [f"a/{page}@1d", f"a%2F{page}%401d", f"a/{page}@1d?max=9"]
-        responses = [proxy.post(f"/increment/{name}", headers=OWNER) for name in spellings]
-        [replica] = {response.json()["id"][:18] for response in responses}
-        replicas.add(replica)
-    assert len(replicas) > 1
+def test_views_count_once_although_the_first_node_freezes(proxy, cluster):
+    def view(name):
+        with Client(proxy.address) as client:
+            return client.post(f"/increment/{name}").status_code
+
+    with cluster.freeze(cluster.addresses[0]), ThreadPoolExecutor(len(NAMES)) as pool:
+        assert set(pool.map(view, NAMES)) == {200}
+    with Client(cluster.addresses[0]) as thawed:
+        wait_until(lambda: count_views(thawed) == len(NAMES))
+        wait_until(lambda: find_replica(proxy) == find_replica(thawed))
+    assert count_views(proxy) == len(NAMES)
 
 
-def test_anonymous_and_other_writes_reach_the_same_node(proxy):
-    for name in NAMES:
-        responses = [proxy.post(f"/increment/{name}", headers=each) for each in ({}, OWNER)]
-        assert len({response.json()["id"][:18] for response in responses}) == 1
+def find_replica(client, path="/increment/probe", **options):
+    """Send a write, and return the id of the replica that has counted it."""
+    return client.post(path, headers=OWNER, **options).json()["id"][:18]
+
+
+def test_all_writes_reach_the_first_node(proxy, cluster):
+    replicas = {find_replica(proxy, f"/increment/{name}?max=9") for name in NAMES}
+    replicas.add(find_replica(proxy, "/increments", json={"a": 1}))
+    replicas.add(find_replica(proxy, "/increment?acks=2"))
+    with Client(cluster.addresses[0]) as first:
+        assert replicas == {find_replica(first)}
+
+
+@pytest.mark.parametrize("query", ["max=9&acks=3&timeout=2", "%61cks=3&%74imeout=2"])
+def test_waiting_write_is_not_cut_short(proxy, cluster, query):
+    with cluster.freeze(cluster.addresses[2]):
+        response = proxy.post(f"/increment?{query}", headers=OWNER)
+    assert response.status_code == 202
+    assert "Idempotent-Replayed" not in response.headers
 
 
 @pytest.mark.parametrize("name", ["a//b/", "über uns", "100%25", "{env.HOME}"])
@@ -235,6 +257,7 @@ class FaultyHandler(BaseHTTPRequestHandler):
 
     def respond(self, status):
         self.send_response(status)
+        self.send_header("Node-Number", str(self.server.number))
         self.send_header("Content-Length", "0")
         self.end_headers()
 
@@ -249,9 +272,10 @@ def start_faulty_proxy(start_proxy):
 
         def start(first_status):
             writes, addresses = [], []
-            for _ in range(3):
+            for number in range(3):
                 server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), FaultyHandler))
                 server.writes, server.first_status = writes, first_status
+                server.number = number
                 threading.Thread(target=server.serve_forever, args=[0.01]).start()
                 stack.callback(server.shutdown)
                 addresses.append(f"127.0.0.1:{server.server_port}")
@@ -268,7 +292,7 @@ def list_keys(writes):
 def test_write_is_retried_with_one_generated_key(start_faulty_proxy, first_status):
     proxy, writes = start_faulty_proxy(first_status)
     started_at = time.time()
-    assert proxy.post("/increment", headers=OWNER).ok
+    assert proxy.post("/increment").ok
     key = writes[0]["Idempotency-Key"]
     assert key
     assert list_keys(writes) == [(key, "60")] * 2
@@ -284,17 +308,11 @@ def test_clients_own_key_keeps_its_ttl(start_faulty_proxy, ttl):
     assert "Idempotency-Time" not in writes[0]
 
 
-def test_anonymous_write_is_retried_without_a_key_after_a_503(start_faulty_proxy):
-    proxy, writes = start_faulty_proxy(503)
-    assert proxy.post("/increment").ok
-    assert list_keys(writes) == [(None, None)] * 2
-
-
-@pytest.mark.parametrize("method", ["POST", "DELETE"])
-def test_anonymous_write_that_may_have_counted_is_not_retried(start_faulty_proxy, method):
-    proxy, writes = start_faulty_proxy(None)
-    assert proxy.request(method, "/count").status_code == 502
-    assert len(writes) == 1
+@pytest.mark.parametrize("path", ["/increment", "/increment?acks=2"])
+def test_503_moves_only_its_own_request_to_the_second_node(start_faulty_proxy, path):
+    proxy, _ = start_faulty_proxy(503)
+    assert proxy.post(path).headers["Node-Number"] == "1"
+    assert proxy.post(path).headers["Node-Number"] == "0"
 
 
 @pytest.mark.parametrize("headers", [{}, OWNER])
