@@ -1,0 +1,324 @@
+"""Usage metering: counts each event once, debits prepaid credit, and reports thresholds.
+
+An event is one atomic batch with one idempotency key. The customer is the second segment of every
+counter, so that an access token can be limited to one customer:
+
+    tokens/acme/claude%402024@1mo     The usage, with one escaped segment for each dimension.
+    users/acme/tokens@1mo:unique      The active users.
+    credit/acme/balance               The prepaid credit, which all meters share.
+    meters/acme/tokens@1mo            The total usage over all dimensions.
+    meters/acme/tokens/800@1mo        1 once the threshold 800 has been reported.
+    meters/acme/tokens/refunds@1mo    The number of events with a negative amount.
+"""
+
+import hashlib
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from urllib.parse import unquote
+
+from .client import Counters
+from .errors import CounterError, MayHaveCounted, NotCounted, NotSafeYet, OutOfBounds
+from .names import UNIQUE_SUFFIX, escape_name, strip_window
+from .values import Time, WriteOptions
+
+VALID_NAME = re.compile(r"\w[\w.-]*")
+RESERVED_NAMES = ("users", "credit", "meters")
+
+ADVICE_BY_PROBLEM = {
+    "/problems/keys-full": (
+        "the nodes cannot remember more events: raise --max-idempotency-keys to over twice the "
+        "number of events in {days:g} days, or lower the meter's max_age"
+    ),
+    "/problems/key-too-old": (
+        "the event is older than the meter's max_age of {days:g} days, so it may have counted "
+        "before: if it has not, pass the current time as `time`, and the event's time as `at`"
+    ),
+}
+
+UsageKey = tuple[str, ...]  # A customer, followed by the value of each dimension.
+
+
+@dataclass(frozen=True)
+class Recorded:
+    """The result of `Meter.record`.
+
+    Attributes:
+        total: The customer's usage in the event's period, over all dimensions.
+        balance: The customer's credit. A negative balance is a debt.
+        crossed: The thresholds to notify the customer of, lowest first.
+    """
+
+    total: int
+    balance: int
+    crossed: list[int]
+
+
+class Meter:
+    """Sums one quantity by customer, dimensions and billing period. Thread-safe.
+
+    Ids, customers and the values of dimensions may contain any characters. The meter's name, a
+    customer and an event's dimensions must together fit in a counter name of 256 bytes.
+
+    Args:
+        counters: The client.
+        name: What is measured, such as "tokens".
+        dimensions: The properties by which usage is broken down, such as ["model"].
+        period: The billing period, such as "1mo" or "1d".
+        max_age: How late an event may be delivered, up to 40 days. The nodes keep one idempotency
+            key for each event for this long.
+        acks: How many nodes must have a write before a call returns. The default is 2 if the
+            client has several URLs, and otherwise 1.
+        durable: Whether a write must also be on disk, which requires nodes with --data.
+    """
+
+    def __init__(
+        self,
+        counters: Counters,
+        name: str,
+        *,
+        dimensions: Iterable[str] = (),
+        period: str = "1mo",
+        max_age: timedelta = timedelta(days=4),
+        acks: int | None = None,
+        durable: bool = True,
+    ) -> None:
+        if not VALID_NAME.fullmatch(name) or name in RESERVED_NAMES:
+            raise ValueError(f"name the meter with one word other than {', '.join(RESERVED_NAMES)}")
+        if acks is None:
+            acks = min(2, len(counters.servers))
+
+        self._counters = counters
+        self._name = name
+        self._dimensions = list(dimensions)
+        self._period = period
+        self._max_age = max_age
+        self._write_options = WriteOptions(acks=acks, durable=durable)
+
+    def record(
+        self,
+        event_id: str,
+        customer: str,
+        amount: int,
+        *,
+        time: datetime,
+        dimensions: Mapping[str, str] | None = None,
+        user: str | None = None,
+        cost: int = 0,
+        thresholds: Iterable[int] = (),
+        at: Time | None = None,
+    ) -> Recorded:
+        """Count an event's usage and debit its cost, atomically and once.
+
+        After any `CounterError` other than `Refused`, repeat the call.
+
+        Args:
+            event_id: Identifies the event among this customer's events for this meter.
+            customer: Who is billed.
+            amount: How much was used. A refund is negative.
+            time: When the event happened, with a time zone.
+            dimensions: A value for each of the meter's dimensions.
+            user: Someone to count among the customer's active users.
+            cost: How much credit to debit, even if the balance then becomes negative.
+            thresholds: Totals to report in `crossed`, each once per customer and period. While a
+                node fails or returns, a threshold may be reported again.
+            at: A time within the period to bill. The default is `time`.
+
+        Raises:
+            Refused: The event is invalid or older than `max_age`, or its id has been recorded
+                with other values.
+        """
+        if at is None:
+            at = time
+        total_name = self._total_name(customer)
+        balance_name = _balance_name(customer)
+
+        # The balance is included even without a cost. With access tokens, the scope of a key
+        # depends on the batch's names, so an id could otherwise count with and without a cost.
+        batch: dict[str, int | str] = {
+            self._usage_name(customer, dimensions or {}): amount,
+            total_name: amount,
+            balance_name: -cost,
+        }
+        if user is not None:
+            batch[f"{_prefix('users', customer)}{self._name}@{self._period}{UNIQUE_SUFFIX}"] = user
+        if amount < 0:
+            batch[self._marker_name(customer, "refunds")] = 1
+
+        key = _create_key(self._name, customer, event_id)
+        counts = self._write_once(batch, key=key, time=time, at=at)
+
+        total = counts[total_name]
+        reached = {threshold for threshold in thresholds if threshold <= total}
+        crossed = self._claim_thresholds(customer, reached, at)
+        return Recorded(total=total, balance=counts[balance_name], crossed=crossed)
+
+    def usage(self, customer: str | None = None, *, at: Time) -> dict[UsageKey, int]:
+        """Return a period's usage, such as {("acme", "large"): 1200}, leaving out zeros.
+
+        The result includes what every node has counted, so the call fails while a node is down.
+
+        Args:
+            customer: Whose usage to return. The default is every customer.
+            at: A time within the period, or a month such as "2026-11".
+        """
+        prefix = f"{self._name}/" if customer is None else _prefix(self._name, customer)
+        counts = self._counters.counts(prefix, window=self._period, at=at, fresh=True)
+
+        usage: dict[UsageKey, int] = {}
+        for name, amount in counts:
+            _, owner, *values = _split(name)
+            # Events may have been recorded when the meter had more or fewer dimensions.
+            values += [""] * len(self._dimensions)
+            key = (owner, *values[: len(self._dimensions)])
+            usage[key] = usage.get(key, 0) + amount
+        return {key: amount for key, amount in usage.items() if amount}
+
+    def late_usage(self, invoiced: Mapping[UsageKey, int], *, at: Time) -> dict[UsageKey, int]:
+        """Return how a period's usage has changed since it was invoiced.
+
+        A late refund is negative. Erasing a customer does not count as a refund.
+
+        Args:
+            invoiced: All that has been billed for the period, in the form that `usage` returns.
+            at: A time within the period, or a month such as "2026-11".
+        """
+        usage = self.usage(at=at)
+        refunds = self._count_by_customer(f"meters/*/{self._name}/refunds", self._period, at)
+
+        late = {}
+        for key in sorted({*usage, *invoiced}):
+            customer = key[0]
+            change = usage.get(key, 0) - invoiced.get(key, 0)
+            was_erased = change < 0 and customer not in refunds
+            if change and not was_erased:
+                late[key] = change
+        return late
+
+    def active_users(self, *, at: Time) -> dict[str, int]:
+        """Return each customer's number of different users in the period that contains `at`.
+
+        A number above 10,000 is an estimate within about 2%. The call fails while a node is down.
+        """
+        return self._count_by_customer(f"users/*/{self._name}", self._period + UNIQUE_SUFFIX, at)
+
+    def add_credit(self, payment_id: str, customer: str, amount: int, *, time: datetime) -> int:
+        """Add a payment made at `time` to a customer's credit once, and return the balance."""
+        name = _balance_name(customer)
+        key = _create_key("credit", customer, payment_id)
+        counts = self._write_once({name: amount}, key=key, time=time)
+        return counts[name]
+
+    def balance(self, customer: str) -> int:
+        """Return a customer's credit, which all meters share. A negative balance is a debt."""
+        return self._counters.count(_balance_name(customer))
+
+    def erase_customer(self, customer: str) -> None:
+        """Delete a customer's usage, users and credit, for every meter and every period.
+
+        The call fails while a node is down. It is safe to repeat.
+        """
+        meters = {self._name}
+        for name in self._list_counters("meters", customer):
+            _, _, meter, *_ = _split(name)
+            meters.add(meter)
+
+        # "meters" comes last, so that a call after an interruption still finds the other meters.
+        for root in (*meters, "users", "credit", "meters"):
+            for name in self._list_counters(root, customer):
+                self._counters.delete(name, **self._write_options)
+
+    def _write_once(
+        self, batch: Mapping[str, int | str], *, key: str, time: datetime, at: Time | None = None
+    ) -> dict[str, int]:
+        """Apply a batch so that a repetition is either recognized, or refused as too old."""
+        if time.utcoffset() is None:
+            raise ValueError("`time` needs a time zone, as in datetime.now(timezone.utc)")
+
+        options = self._write_options | WriteOptions(
+            key=key, key_ttl=self._max_age.total_seconds(), key_time=time.timestamp()
+        )
+        try:
+            return self._counters.increment_many(batch, at=at, **options)
+        except CounterError as error:
+            if advice := ADVICE_BY_PROBLEM.get(error.type):
+                error.args = (advice.format(days=self._max_age / timedelta(days=1)),)
+            raise
+
+    def _claim_thresholds(self, customer: str, reached: set[int], at: Time) -> list[int]:
+        """Return the reached thresholds that no other call has reported, lowest first.
+
+        Whoever claims a threshold goes on to the lower ones. A later event therefore needs only
+        one request, however many thresholds the customer has passed.
+        """
+        claimed = []
+        for threshold in sorted(reached, reverse=True):
+            if not self._claim(self._marker_name(customer, str(threshold)), at):
+                break
+            claimed.append(threshold)
+        return sorted(claimed)
+
+    def _claim(self, marker: str, at: Time) -> bool:
+        """Try to raise a counter from 0 to 1, and return whether this call may have done so."""
+        try:
+            self._counters.increment(marker, max=1, at=at, **self._write_options)
+        except NotCounted:
+            return False  # The marker is already set, or else the next event will try again.
+        except (MayHaveCounted, NotSafeYet) as error:
+            # A repeated notice is better than none, unless a node has seen another call's claim.
+            return not isinstance(error.__cause__, OutOfBounds)
+        return True
+
+    def _count_by_customer(self, pattern: str, window: str, at: Time) -> dict[str, int]:
+        """Return the nonzero counts for a pattern that matches one counter of each customer."""
+        counts = {}
+        for name, count in self._counters.counts(match=pattern, window=window, at=at, fresh=True):
+            _, customer, *_ = _split(name)
+            if count:
+                counts[customer] = count
+        return counts
+
+    def _list_counters(self, root: str, customer: str) -> list[str]:
+        return [name for name, _ in self._counters.counts(_prefix(root, customer), fresh=True)]
+
+    def _usage_name(self, customer: str, dimensions: Mapping[str, str]) -> str:
+        if set(dimensions) != set(self._dimensions):
+            raise ValueError(f"pass the dimensions {self._dimensions}, not {list(dimensions)}")
+        path = "/".join(_escape(dimensions[dimension]) for dimension in self._dimensions)
+        return f"{_prefix(self._name, customer)}{path}@{self._period}"
+
+    def _total_name(self, customer: str) -> str:
+        return f"{_prefix('meters', customer)}{self._name}@{self._period}"
+
+    def _marker_name(self, customer: str, label: str) -> str:
+        return f"{_prefix('meters', customer)}{self._name}/{label}@{self._period}"
+
+
+def _balance_name(customer: str) -> str:
+    return f"{_prefix('credit', customer)}balance"
+
+
+def _prefix(root: str, customer: str) -> str:
+    """Return the start of a customer's counter names, such as "tokens/acme/"."""
+    if not customer:
+        raise ValueError("the customer is empty")
+    return f"{root}/{_escape(customer)}/"
+
+
+def _create_key(root: str, customer: str, event_id: str) -> str:
+    """Return an idempotency key: the SHA-256 of a text such as "tokens/acme/event-1"."""
+    if event_id in ("", None):
+        raise ValueError("the id is empty; give each event or payment an id of its own")
+    text = f"{_prefix(root, customer)}{event_id}"
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
+
+
+def _escape(text: str) -> str:
+    """Turn any text into a single segment of a counter name."""
+    return escape_name(text).replace("/", "%2F")
+
+
+def _split(name: str) -> list[str]:
+    """Return the unescaped segments of a counter name, without its window."""
+    return [unquote(segment, errors="surrogatepass") for segment in strip_window(name).split("/")]

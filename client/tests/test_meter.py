@@ -1,0 +1,205 @@
+"""`Meter` against real nodes of its own."""
+
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+from unittest.mock import Mock
+
+import pytest
+from counter_client import (
+    MayHaveCounted,
+    Meter,
+    NotSafeYet,
+    OutOfBounds,
+    Recorded,
+    Refused,
+    Unreachable,
+)
+from counter_client.testing import run_node
+
+from tests.helpers import write_private
+
+NOW = datetime.now(timezone.utc)
+LAST_MONTH = NOW.replace(day=1) - timedelta(days=15)
+TOKEN = "t" * 32
+AWKWARD_NAMES = ["a", "a/b", "a%2Fb", "claude@2024", "*", "..", "=1,\n2", "Zoë ?#", "\ud800"]
+
+
+@pytest.fixture(scope="module", params=["one node", "three nodes with tokens"])
+def servers(request, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("meter")
+    if request.param == "one node":
+        with run_node("--data", str(folder / "usage.db")) as url:
+            yield [url]
+        return
+
+    options = ["--token-file", str(write_private(folder / "tokens", f"write {TOKEN}"))]
+    options += ["--secret-file", str(write_private(folder / "secret", "s" * 64))]
+    with contextlib.ExitStack() as stack:
+        urls = [stack.enter_context(run_node("--data", str(folder / "a.db"), *options))]
+        options += ["--peers", urls[0].removeprefix("http://")]
+        for file in ("b.db", "c.db"):
+            urls.append(stack.enter_context(run_node("--data", str(folder / file), *options)))
+        yield urls
+
+
+@pytest.fixture
+def counters(servers, connect):
+    """A client of nodes that have no counters."""
+    counters = connect(*servers, token=TOKEN)
+    for name in dict(counters.counts(fresh=True)):
+        counters.delete(name)
+    return counters
+
+
+@pytest.fixture
+def meter(counters):
+    return Meter(counters, "tokens", dimensions=["model"])
+
+
+@pytest.fixture
+def record(meter, request):
+    """A function that records an event, with an id that no other test uses."""
+
+    def record(event, amount, *, customer="acme", model="small", time=NOW, **options):
+        event_id = f"{request.node.name} {event}"
+        dimensions = {"model": model}
+        return meter.record(event_id, customer, amount, time=time, dimensions=dimensions, **options)
+
+    return record
+
+
+def test_usage_and_cost_count_once_even_if_credit_is_short(meter, record):
+    for _ in range(2):
+        assert meter.add_credit("payment", "acme", 5000, time=NOW) == 5000
+    for _ in range(2):
+        assert record(1, 300, cost=3000) == Recorded(total=300, balance=2000, crossed=[])
+    record(2, 300, cost=3000)
+    assert meter.usage(at=NOW) == {("acme", "small"): 600}
+    assert meter.balance("acme") == -1000
+
+
+def test_event_cannot_count_both_with_and_without_a_cost(meter, record):
+    record(1, 300)
+    with pytest.raises(Refused):
+        record(1, 300, cost=3000)
+    assert meter.usage(at=NOW) == {("acme", "small"): 300}
+
+
+def test_awkward_names_are_reported_and_erased_separately(counters, meter, record):
+    for name in AWKWARD_NAMES:
+        assert record(1, 5, customer=name, model=name, user="u", thresholds=[5]).crossed == [5]
+    assert meter.active_users(at=NOW) == dict.fromkeys(AWKWARD_NAMES, 1)
+    assert len(dict(counters.counts("tokens/", by=3, at=NOW, fresh=True))) == len(AWKWARD_NAMES)
+
+    for name in AWKWARD_NAMES:
+        assert meter.usage(name, at=NOW) == {(name, name): 5}
+        meter.erase_customer(name)
+    assert dict(counters.counts(fresh=True)) == {}
+
+
+def test_erasure_covers_every_meter_but_no_other_counters(counters, meter):
+    Meter(counters, "calls", period="1d").record("erased", "bolt", 1, time=NOW, at=LAST_MONTH)
+    counters.increment("views/bolt/pricing")
+    meter.erase_customer("bolt")
+    assert dict(counters.counts(fresh=True)) == {"views/bolt/pricing": 1}
+
+
+def test_users_count_once_across_dimensions(meter, record):
+    record(1, 1, user="alice")
+    record(2, 1, user="alice", model="")
+    record(3, 0, user="bob")
+    assert record(4, 0).total == 2
+    assert meter.active_users(at=NOW) == {"acme": 2}
+    assert meter.active_users(at=LAST_MONTH) == {}
+
+
+def test_usage_survives_a_change_of_dimensions(counters, record):
+    record(1, 5)
+    wider = Meter(counters, "tokens", dimensions=["model", "region"])
+    wider.record("wider", "acme", 7, time=NOW, dimensions={"region": "eu", "model": ""})
+    assert wider.usage(at=NOW) == {("acme", "small", ""): 5, ("acme", "", "eu"): 7}
+    assert Meter(counters, "tokens").usage(at=NOW) == {("acme",): 12}
+
+
+def test_late_usage_includes_refunds_and_new_customers(meter, record):
+    record(1, 100)
+    record(2, 50, model="large")
+    invoiced = meter.usage(at=NOW)
+    record(3, -100)
+    record(4, 7, customer="bolt")
+    assert meter.late_usage(invoiced, at=NOW) == {("acme", "small"): -100, ("bolt", "small"): 7}
+
+
+def test_erased_customer_is_not_refunded(meter, record):
+    record(1, 1000)
+    record(2, 2_500_000, customer="bolt")
+    invoiced = meter.usage(at=NOW)
+    record(3, 25)
+    meter.erase_customer("bolt")
+    assert meter.late_usage(invoiced, at=NOW) == {("acme", "small"): 25}
+    record(4, 1, customer="bolt")
+    assert meter.late_usage(invoiced, at=NOW) == {("acme", "small"): 25}
+
+
+def test_threshold_is_reported_once_per_period(record):
+    def deliver(delivery):
+        return record(delivery // 2, 100, thresholds=[800, 1000, 5000]).crossed
+
+    with ThreadPoolExecutor(8) as pool:
+        notices = [notice for crossed in pool.map(deliver, range(30)) for notice in crossed]
+    assert sorted(notices) == [800, 1000]
+    assert record("old", 1000, at=LAST_MONTH, thresholds=[1000, 800]).crossed == [800, 1000]
+
+
+def test_passed_thresholds_cost_one_request(counters, record):
+    record(1, 10, thresholds=[1, 2, 3])
+    counters.increment = Mock(wraps=counters.increment)
+    assert record(2, 10, thresholds=[1, 2, 3]).crossed == []
+    assert counters.increment.call_count == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "cause", "crossed"),
+    [
+        (NotSafeYet(), None, [1]),
+        (MayHaveCounted(), Unreachable(), [1]),
+        (MayHaveCounted(), OutOfBounds(), []),
+        (Unreachable(), None, []),
+    ],
+)
+def test_threshold_is_reported_if_its_claim_may_have_won(counters, record, error, cause, crossed):
+    error.__cause__ = cause
+    counters.increment = Mock(side_effect=error)
+    assert record(1, 1, thresholds=[1]).crossed == crossed
+
+
+def test_old_event_is_refused_with_advice_that_works(meter, record):
+    with pytest.raises(Refused, match="max_age of 4 days"):
+        record(1, 5, time=LAST_MONTH)
+    record(1, 5, time=NOW, at=LAST_MONTH)
+    record(2, 2, time=NOW - timedelta(days=3), at=LAST_MONTH)
+    assert meter.usage(at=LAST_MONTH) == {("acme", "small"): 7}
+
+
+def test_full_node_fails_after_one_try_and_names_the_option(connect):
+    with run_node("--max-idempotency-keys", "10") as url:
+        meter = Meter(connect(url, deadline=10), "calls", durable=False)
+        for event in range(5):
+            meter.record(str(event), "acme", 1, time=NOW)
+        with pytest.raises(Unreachable, match="raise --max-idempotency-keys") as caught:
+            meter.record("one too many", "acme", 1, time=NOW)
+    assert len(caught.value.tries) == 1
+
+
+def test_invalid_arguments_are_explained(counters, meter, record):
+    with pytest.raises(ValueError, match="one word other than"):
+        Meter(counters, "credit")
+    with pytest.raises(ValueError, match="pass the dimensions"):
+        meter.record("1", "acme", 1, time=NOW)
+    with pytest.raises(ValueError, match="time zone"):
+        record(1, 1, time=NOW.replace(tzinfo=None))
+    with pytest.raises(ValueError, match="id is empty"):
+        meter.add_credit("", "acme", 1, time=NOW)
+    with pytest.raises(ValueError, match="customer is empty"):
+        meter.erase_customer("")
