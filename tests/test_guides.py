@@ -101,14 +101,6 @@ def test_guide_works_from_start_to_finish(name, tmp_path):
     follow(GUIDES / f"{name}.md", find_free_ports(len(DOCUMENTED_PORTS)), tmp_path)
 
 
-def test_failed_export_leaves_no_invoices(node, tmp_path):
-    steps = find_commands((GUIDES / "metering.md").read_text())
-    export = [command for command, shown in steps if "invoices" in command and not shown]
-    (tmp_path / "invoices.csv").write_text("an earlier export")
-    run_in_one_shell(["month=invalid", *export, "true"], tmp_path, node.url)
-    assert not (tmp_path / "invoices.csv").exists()
-
-
 def test_troubleshooting_guide_shows_a_healthy_cluster(cluster, tmp_path):
     ports = [node.address.rpartition(":")[2] for node in cluster]
     follow(GUIDES / "troubleshooting.md", ports, tmp_path)

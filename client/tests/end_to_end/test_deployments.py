@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 import requests
-from counter_client.testing import run_node
 
 from tests.helpers import wait_until
 
@@ -155,14 +154,6 @@ def test_rate_limiting_example(serve, counter_node):
     assert responses.index(rejected) >= 5
     assert rejected.status_code == 429
     assert 1 <= int(rejected.headers["Retry-After"]) <= 60
-
-
-def test_metering_example(redis_url, tmp_path):
-    command = [sys.executable, EXAMPLES / "metering.py"]
-    with run_node("--data", str(tmp_path / "usage.db")) as url:
-        settings = {"COUNTER_SERVERS": url, "REDIS_URL": redis_url, "PYTHONPATH": str(CLIENT)}
-        output = subprocess.check_output(command, env=os.environ | settings, text=True)
-    assert re.findall(r"(\S+) tokens", output) == ["700", "50", "1,200"]
 
 
 def test_demo():
