@@ -2,6 +2,7 @@
 
 import json
 import logging
+import math
 import re
 from datetime import datetime, timezone
 
@@ -59,13 +60,14 @@ def _format_timestamp(record: logging.LogRecord) -> str:
 class Throttle:
     """Keeps a persistent problem from flooding the log.
 
-    Each topic is logged once per period of REPEAT_AFTER_S. There is no lock, because a race
-    between threads can only repeat a line.
+    Each topic is logged once per period of REPEAT_AFTER_S, up to `max_topics` topics per period.
+    There is no lock, because a race between threads can only add a line.
     """
 
-    def __init__(self, logger: logging.Logger, clock: Clock) -> None:
+    def __init__(self, logger: logging.Logger, clock: Clock, max_topics: float = math.inf) -> None:
         self._logger = logger
         self._clock = clock
+        self._max_topics = max_topics
         self._logged_topics: set[str] = set()
         self._period_ends_at = clock.monotonic()
 
@@ -82,6 +84,6 @@ class Throttle:
             self._logged_topics.clear()
             self._period_ends_at = now + REPEAT_AFTER_S
 
-        if topic not in self._logged_topics:
+        if topic not in self._logged_topics and len(self._logged_topics) < self._max_topics:
             self._logged_topics.add(topic)
             self._logger.warning(message, topic, *arguments)

@@ -7,6 +7,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 
 from counter.api.node.histogram import Histogram
+from counter.api.node.refusals import Refusals
 from counter.errors import Reason, Rejected
 from counter.process.logs import Throttle
 from counter.process.system import Clock
@@ -28,6 +29,7 @@ class Monitor:
     """Counts responses, and notes the rejections that need an operator's attention. Thread-safe."""
 
     def __init__(self, clock: Clock) -> None:
+        self.refusals = Refusals(clock)
         self._clock = clock
         self._log = Throttle(log, clock)
         self._lock = threading.Lock()  # guards `_responses` and `_durations`
@@ -52,9 +54,11 @@ class Monitor:
             return copy.deepcopy(self._durations)
 
     def record_rejection(self, rejected: Rejected) -> None:
-        """Log a rejection if it shows that this node is full, or that a peer is misconfigured."""
+        """Log a rejection if it shows that this node is full, or that an option may be wrong."""
         if rejected.reason is Reason.NOT_A_PEER:
             self._log.warn("refused a node: reason=%s", rejected.detail)
+        elif rejected.reason in (Reason.FOREIGN_PAGE, Reason.WRONG_HOST):
+            self.refusals.record(rejected.detail)
         elif rejected.is_at_limit:
             self._warning = LimitWarning(rejected.detail, rejected_at=self._clock.monotonic())
             self._log.warn("rejecting writes at a limit: %s", rejected.detail)

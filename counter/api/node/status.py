@@ -93,6 +93,7 @@ class StatusApi:
             "time_zone": self.config.time_zone,
             "data": self.data_file.status() if self.data_file else None,
             "problems": self._list_problems(),
+            "notices": self.monitor.refusals.list_notices(),
         }
 
     def _describe_peer(self, peer: Peer) -> dict[str, object]:

@@ -9,6 +9,7 @@ Cross-site request forgery  A page posts to the node. The node therefore accepts
 import re
 import socket
 from functools import lru_cache
+from urllib.parse import quote
 
 from counter.config import Config
 from counter.errors import Invalid, Reason, Rejected
@@ -56,13 +57,13 @@ class BrowserPolicy:
         host = headers.get("host", "localhost").lower()
         name = _find_registrable_name(host)
         if name and name not in self._hosts and ANY not in self._hosts:
-            raise Rejected(Reason.WRONG_HOST, f"start the node with --allow-host {name}")
+            raise Rejected(Reason.WRONG_HOST, _advise("--allow-host", name))
 
         origin = headers.get("origin")
         if origin is None or method in SAFE_METHODS:
             return
         if not self._allows(origin) and not _is_same_origin(origin, host, headers):
-            raise Rejected(Reason.FOREIGN_PAGE, f"start the node with --cors-origin {origin}")
+            raise Rejected(Reason.FOREIGN_PAGE, _advise("--cors-origin", origin))
 
     def cors_headers(self, origin: str) -> dict[str, str]:
         """Return the headers that let a page read a response, or none if its origin may not."""
@@ -85,6 +86,16 @@ class BrowserPolicy:
         if origin.lower() in self._origins:
             return True
         return ANY in self._origins and len(origin) <= MAX_ORIGIN_LENGTH
+
+
+def _advise(option: str, value: str) -> str:
+    """Return the advice to allow a refused origin or host.
+
+    A stranger chooses the value, and an operator may paste it into a shell, so the value is
+    percent-encoded and truncated.
+    """
+    escaped = quote(value, safe=":/[]", encoding="latin-1", errors="replace")
+    return f"start the node with {option} {escaped[:MAX_ORIGIN_LENGTH]}"
 
 
 @lru_cache(maxsize=64)

@@ -1,0 +1,51 @@
+"""A node names the origins and hosts that it refuses, without letting strangers abuse that."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from counter.api.node.refusals import MAX_NOTICES, NOTICE_S, Refusals
+
+
+def list_notices(node):
+    return node.get("/peers").json()["self"]["notices"]
+
+
+def list_logged(caplog):
+    return [line for line in caplog.messages if line.startswith("refused a request")]
+
+
+@pytest.mark.parametrize(
+    "headers, fix",
+    [
+        ({"Origin": "https://www.blog.example"}, "--cors-origin https://www.blog.example"),
+        ({"Host": "counter.example:443"}, "--allow-host counter.example"),
+        ({"Origin": "a \x9b$(b);<c>"}, "--cors-origin a%20%9B%24%28b%29%3B%3Cc%3E"),
+        ({"Origin": "a" * 2000}, "--cors-origin " + "a" * 300),
+        ({"Host": "a" * 2000}, "--allow-host " + "a" * 300),
+    ],
+    ids=["origin", "host", "escaped", "long origin", "long host"],
+)
+def test_refusal_is_listed_and_logged_once(node, caplog, headers, fix):
+    for _ in range(3):
+        assert not node.post("/increment", headers=headers).ok
+    [notice] = list_notices(node)
+    assert notice.endswith(fix)
+    assert list_logged(caplog) == [notice]
+
+
+def test_flood_is_bounded_and_does_not_hide_a_later_refusal(node, caplog):
+    for site in [*range(3 * MAX_NOTICES), "www"]:
+        node.post("/increment", headers={"Origin": f"https://{site}.example"})
+    assert len(list_logged(caplog)) == MAX_NOTICES
+    assert len(list_notices(node)) == MAX_NOTICES
+    assert list_notices(node)[-1].endswith("https://www.example")
+
+
+def test_notice_expires():
+    clock = Mock()
+    clock.monotonic.return_value = 0
+    refusals = Refusals(clock)
+    refusals.record("allow it")
+    clock.monotonic.return_value = NOTICE_S + 1
+    assert refusals.list_notices() == []
