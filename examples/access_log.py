@@ -1,4 +1,4 @@
-"""Load the page views and referrers in a web server's access logs into daily counters.
+"""Load the page views, referrers and campaigns in a web server's access logs into daily counters.
 
     pip install requests ./client
     python examples/access_log.py --site blog.example /var/log/nginx/access.log*
@@ -7,32 +7,36 @@ If the logs have 70 views of /about on some day, and the nodes have 50, the coun
 nodes have 70 or more, the count is left alone. A second run therefore never counts a line twice.
 For the same reason, two logs that each cover part of the same day must be loaded together.
 
-Robots, paths and referrers are treated as in count_views.js. Visitors are not loaded, because a log
-does not have the script's ids. Set COUNTER_SERVERS and COUNTER_TOKEN as for the `counter` command.
+A log may be in Common or Combined Log Format, or in Caddy's JSON format. Robots and names are
+treated as in count_views.js. Visitors and #/ routes are not loaded, because a log has neither.
+Set COUNTER_SERVERS and COUNTER_TOKEN as for the `counter` command.
 """
 
 import argparse
 import bisect
 import gzip
+import ipaddress
+import json
 import re
 import sys
 import zlib
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import date, datetime
-from urllib.parse import quote, unquote
+from datetime import date, datetime, timezone
+from urllib.parse import parse_qs, quote, unquote
 
 from counter_client import CounterError, Counters, Row
 from counter_client.values import batches
 
 PROGRESS_LINES = 100_000
 DRY_RUN_COUNTERS = 30
-VIEW_STATUSES = ("200", "304")  # 304 means that the browser showed the page from its cache.
+VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from its cache.
 
 # A line in Combined Log Format, or in Common Log Format, which lacks the last two fields.
 QUOTED = r'(?:[^"\\]|\\.)*'
 LOG_LINE = re.compile(
+    r"(?:(?<!\S)(?P<address>\S+) \S+ \S+ )?"
     rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
     rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})")?'
 )
@@ -44,7 +48,7 @@ ASSET = re.compile(
 
 # The next four constants must agree with count_views.js.
 ROBOT = re.compile(
-    r"^(?!mozilla/|opera/)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless"
+    r"^(?!mozilla/|opera/|\[fb)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless"
     r"|lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab",
     re.ASCII | re.IGNORECASE,
 )
@@ -55,13 +59,47 @@ MAX_TEXT_BYTES = 240
 DailyCounts = Counter[tuple[str, date]]  # The keys are (counter name, day).
 
 
-@dataclass(frozen=True)
-class View:
-    """A page view. `names` lists the counters to which the view adds 1."""
+@dataclass(frozen=True, kw_only=True)
+class Site:
+    """What the command line says about the site.
+
+    Attributes:
+        hosts: The site's own host names. Without any, referrers are not counted.
+        page_parameters: The query parameters that name a page.
+        ignored_networks: The addresses from which the owner visits.
+    """
+
+    hosts: Sequence[str] = ()
+    page_parameters: Sequence[str] = ()
+    ignored_networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network] = ()
+
+    def ignores(self, address: str) -> bool:
+        """Return whether a client's address is one of the owner's."""
+        try:
+            return any(ipaddress.ip_address(address) in each for each in self.ignored_networks)
+        except ValueError:  # The log has a host name or a placeholder instead.
+            return False
+
+
+@dataclass(frozen=True, kw_only=True)
+class Request:
+    """A line of a log in any format. `agent` is None if the format has no user agent."""
 
     time: datetime
-    names: list[str]
-    has_user_agent: bool
+    address: str
+    method: str
+    url: str
+    status: int
+    referrer: str
+    agent: str | None
+
+
+@dataclass(frozen=True)
+class View:
+    """The counter names for a page view: the page's, and those of any referrer and campaign."""
+
+    page: str
+    sources: list[str]
 
 
 class Skipped(Exception):
@@ -87,19 +125,65 @@ class Calendar:
         return self._day_starts[next_day_index - 1].date()
 
 
-def main() -> None:
+class Reloads:
+    """Recognizes reloads, which a log does not mark.
+
+    A view is taken for a reload if the previous view on that day from the same address and user
+    agent had the same page, referrer and campaign.
+    """
+
+    def __init__(self) -> None:
+        self._previous_views: dict[tuple[date, str, str | None], View] = {}
+
+    def observe(self, request: Request, view: View, day: date) -> bool:
+        """Note a view, and return whether it only repeats a referrer or a campaign."""
+        visitor = (day, request.address, request.agent)
+        previous_view = self._previous_views.pop(visitor, None)
+        if view.sources:  # Other views have nothing to repeat, and would only take up memory.
+            self._previous_views[visitor] = view
+        return view == previous_view
+
+
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
+
+    def add_list(option: str, metavar: str, help: str) -> None:
+        parser.add_argument(
+            option, action="extend", type=split_list, default=[], metavar=metavar, help=help
+        )
+
     parser.add_argument("logs", nargs="*", help="plain or .gz files; by default, standard input")
-    parser.add_argument("--site", help="your site's host name, which is not a referrer")
+    add_list("--site", "HOST,...", "your site's host names, which are not referrers")
+    add_list("--query", "NAME,...", "the query parameters that name a page, as in data-query")
+    add_list("--ignore", "ADDRESS,...", "leave out these IP addresses or networks")
     parser.add_argument("--dry-run", action="store_true", help="only list the largest counters")
-    arguments = parser.parse_args()
+    return parser.parse_args()
 
-    site = None
-    if arguments.site:  # This may be either a URL or a bare host name.
-        site = host_of(arguments.site) or host_of(f"https://{arguments.site}")
 
+def split_list(text: str) -> list[str]:
+    """Return ["a", "b"] for "a,b" or "a, b"."""
+    return text.replace(",", " ").split()
+
+
+def describe_site(arguments: argparse.Namespace) -> Site:
+    """Return the site that the options describe, or exit if an address is invalid."""
+    hosts = []
+    for name in arguments.site:  # Each may be either a URL or a bare host name.
+        if host := host_of(name) or host_of(f"https://{name}"):
+            hosts.append(host)
+
+    try:
+        networks = [ipaddress.ip_network(text, strict=False) for text in arguments.ignore]
+    except ValueError as error:
+        sys.exit(f"--ignore takes addresses such as 192.0.2.7 or 2001:db8::/64: {error}")
+    return Site(hosts=hosts, page_parameters=arguments.query, ignored_networks=networks)
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    site = describe_site(arguments)
     try:
         with Counters(deadline=120) as counters:
             load(counters, arguments.logs, site, is_dry_run=arguments.dry_run)
@@ -107,7 +191,7 @@ def main() -> None:
         sys.exit(f"Stopped: {error}\nIt is safe to run this again.")
 
 
-def load(counters: Counters, paths: list[str], site: str | None, is_dry_run: bool = False) -> None:
+def load(counters: Counters, paths: list[str], site: Site, is_dry_run: bool = False) -> None:
     """Read all of the logs, and only then write the counts that the nodes lack."""
     counts = count_views(read_lines(paths), site, Calendar(counters))
     if not counts:
@@ -115,7 +199,7 @@ def load(counters: Counters, paths: list[str], site: str | None, is_dry_run: boo
     if is_dry_run:
         print_largest_counters(counts)
         return
-    if not site:
+    if not site.hosts:
         print("Referrers are left out: --site is needed to tell them from your own pages")
 
     rows = find_increases(counters, counts)
@@ -153,10 +237,11 @@ def read_lines(paths: list[str]) -> Iterator[str]:
                 yield line.decode(errors="replace")
 
 
-def count_views(lines: Iterable[str], site: str | None, calendar: Calendar) -> DailyCounts:
+def count_views(lines: Iterable[str], site: Site, calendar: Calendar) -> DailyCounts:
     """Add up a whole log in memory, and print what was found and what was skipped."""
     counts: DailyCounts = Counter()
     skipped: Counter[str] = Counter()
+    reloads = Reloads()
     views = 0
     views_without_user_agent = 0
 
@@ -165,16 +250,21 @@ def count_views(lines: Iterable[str], site: str | None, calendar: Calendar) -> D
             print(f"Read {line_number:,} lines", flush=True)
 
         try:
-            view = parse_view(line, site)
-            day = calendar.find_day(view.time)
+            request = parse_line(line)
+            view = find_view(request, site)
+            day = calendar.find_day(request.time)
         except Skipped as reason:
             skipped[str(reason)] += 1
             continue
 
-        for name in view.names:
-            counts[name, day] += 1
+        counts[view.page, day] += 1
+        is_reload = reloads.observe(request, view, day)
+        if not is_reload:
+            for name in view.sources:
+                counts[name, day] += 1
+
         views += 1
-        if not view.has_user_agent:
+        if request.agent is None:
             views_without_user_agent += 1
 
     print(f"Found {views:,} views")
@@ -187,32 +277,44 @@ def count_views(lines: Iterable[str], site: str | None, calendar: Calendar) -> D
     return counts
 
 
-def parse_view(line: str, site: str | None) -> View:
-    """Return the page view in a log line, or raise Skipped.
+def parse_line(line: str) -> Request:
+    """Return the request in a line of any supported format, or raise Skipped."""
+    if line.startswith("{"):
+        return parse_caddy_line(line)
 
-    Args:
-        line: A line in Common or Combined Log Format.
-        site: The site's own host name. Without it, the referrer is not counted.
-    """
     fields = LOG_LINE.search(line)
     if not fields:
-        raise Skipped("not in Common or Combined Log Format")
+        raise Skipped("not in Common or Combined Log Format, or in Caddy's JSON format")
 
     method, url = parse_request_line(fields["request"])
-    if method != "GET" or fields["status"] not in VIEW_STATUSES or not is_page(url):
-        raise Skipped("images, scripts, feeds, downloads, API calls, redirects and errors")
+    return Request(
+        time=parse_time(fields["time"]),
+        address=fields["address"] or "",
+        method=method,
+        url=url,
+        status=int(fields["status"]),
+        referrer=fields["referrer"] or "",
+        agent=fields["agent"],
+    )
 
-    has_user_agent = fields["agent"] is not None
-    if has_user_agent and ROBOT.search(fields["agent"]):
-        raise Skipped("robots")
 
-    time = parse_time(fields["time"])
-    names = [page_counter_name(url)]
-
-    referrer = host_of(fields["referrer"] or "")
-    if site and referrer and referrer != site:
-        names.append(daily_name("referrers", referrer))
-    return View(time=time, names=names, has_user_agent=has_user_agent)
+def parse_caddy_line(line: str) -> Request:
+    """Return the request in a line of Caddy's JSON log, or raise Skipped."""
+    try:
+        entry = json.loads(line)
+        request = entry["request"]
+        headers = request["headers"]
+        return Request(
+            time=datetime.fromtimestamp(entry["ts"], timezone.utc),
+            address=request.get("client_ip") or request.get("remote_ip", ""),
+            method=request["method"],
+            url=request["uri"],
+            status=entry["status"],
+            referrer=headers.get("Referer", [""])[0],
+            agent=headers.get("User-Agent", [""])[0],
+        )
+    except (ValueError, LookupError, TypeError, OverflowError, OSError):
+        raise Skipped("not a request in Caddy's JSON format with the default time_format") from None
 
 
 def parse_request_line(request_line: str) -> tuple[str, str]:
@@ -231,6 +333,27 @@ def parse_time(text: str) -> datetime:
         raise Skipped("the time is not like 31/Dec/2026:23:59:00 -0800") from None
 
 
+# Naming the counters
+
+
+def find_view(request: Request, site: Site) -> View:
+    """Return the page view that a request stands for, or raise Skipped."""
+    if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request.url):
+        raise Skipped("images, scripts, feeds, downloads, API calls, redirects and errors")
+    if request.agent is not None and ROBOT.search(request.agent):
+        raise Skipped("robots")
+    if site.ignores(request.address):
+        raise Skipped("addresses in --ignore")
+
+    sources = []
+    referrer = host_of(request.referrer)
+    if site.hosts and referrer and referrer not in site.hosts:
+        sources.append(daily_name("referrers", referrer))
+    if campaign := query_parameter(request.url, "utm_campaign"):
+        sources.append(daily_name("campaigns", campaign))
+    return View(page=page_counter_name(request.url, site), sources=sources)
+
+
 def is_page(url: str) -> bool:
     """Return True for /blog/, /about.html and /@a.b, but not for /favicon.ico or /?feed=rss2."""
     path, _, _query = url.partition("?")
@@ -245,21 +368,41 @@ def host_of(url: str) -> str | None:
     return match[1] if match else None
 
 
-def page_counter_name(url: str) -> str:
+def query_parameter(url: str, key: str) -> str | None:
+    """Return the first value of a parameter in a URL's query, or None."""
+    _path, _, query = url.partition("?")
+    values = parse_qs(query, keep_blank_values=True).get(key)
+    return values[0] if values else None
+
+
+def page_counter_name(url: str, site: Site) -> str:
     """Return "views/about@1d" for "/about?lang=en", or raise Skipped if the path is invalid."""
     encoded_path, _, _query = url.partition("?")
     path = unquote(encoded_path.removeprefix("/"))
 
-    segments = path.split("/")
-    if "." in segments or ".." in segments:
-        raise Skipped("paths with . or .., which no browser sends")
-    return daily_name("views", path)
+    pairs = []
+    for key in site.page_parameters:
+        if value := query_parameter(url, key):
+            pairs.append(f"{key}={value}")
+
+    page = path.rstrip("/")
+    if pairs:
+        page += "?" + "&".join(sorted(pairs))
+    return daily_name("views", page)
 
 
 def daily_name(prefix: str, text: str) -> str:
-    """Return the name of a daily counter: "views/%40ann@1d" for "views" and "@ann/"."""
+    """Return the name of a daily counter: "views/%40ann@1d" for "views" and "@ann/".
+
+    Raises:
+        Skipped: A node would refuse the name.
+    """
     escaped = NEEDS_ESCAPING.sub(lambda match: quote(match[0]), text)
     shortened = escaped.encode()[:MAX_TEXT_BYTES].decode(errors="ignore")
+
+    segments = shortened.split("/")
+    if "." in segments or ".." in segments:
+        raise Skipped("paths or parameters with . or .., which a counter name cannot have")
     return f"{prefix}/{shortened.rstrip('/')}@1d"
 
 
@@ -279,7 +422,7 @@ def print_largest_counters(counts: DailyCounts) -> None:
 def find_increases(counters: Counters, counts: DailyCounts) -> list[Row]:
     """Return a row for each daily count that is higher in the logs than on the nodes."""
     stored_counts: DailyCounts = Counter()
-    for prefix in ("views/", "referrers/"):
+    for prefix in ("views/", "referrers/", "campaigns/"):
         for row in counters.rows(prefix, window="1d", fresh=True):
             assert isinstance(row.at, datetime)
             stored_counts[row.name, row.at.date()] = row.amount

@@ -1,23 +1,34 @@
-// Counts page views and referring sites. If the script tag has the attribute data-visitors, it
-// also counts unique visitors. examples/access_log.py builds the same counter names from logs.
+// Counts page views, referring sites and campaigns. The script tag takes these attributes:
+//
+//   data-server="https://counter.example"   where to send the counts
+//   data-query="p,page_id"                  the query parameters that name a page, if any
+//   data-visitors                           also count unique visitors
+//
+// examples/access_log.py builds the same counter names from logs.
 //
 // The enclosing function keeps every name out of the page's global scope.
 (function () {
   const MAX_TEXT_BYTES = 240; // This leaves space for the prefix and the window in a name.
   const NEEDS_ESCAPING = /[%@\p{Cc}\u2028\u2029]/gu;
   const HOST = /^[a-z-]+:\/\/(?:www\.)?([\w.-]*\w)/;
+  const HASH_ROUTE = /^#!?(\/[^?#]*)(?:\?([^#]*))?/; // Matches #/docs?tab=2, but not #comments.
   const ROBOT_PATTERNS = [
-    /^(?!mozilla\/|opera\/)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless/i,
+    /^(?!mozilla\/|opera\/|\[fb)/i, // "[FB" begins the user agent of Facebook's in-app browser.
+    /compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless/i,
     /lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab/i,
   ];
 
   const script = document.currentScript;
-  const server = script?.dataset.server ?? "https://counter.example";
+  const server = trimSlashes(script?.dataset.server ?? "https://counter.example");
+  const pageParameters = script?.dataset.query?.match(/[^,\s]+/g) ?? [];
   let lastCountedPage = null;
 
   function start() {
     countView();
-    countReferrer();
+    if (isArrival()) {
+      countReferrer();
+      countCampaign();
+    }
 
     // Single-page applications change the URL without loading a new page.
     countViewAfter("pushState");
@@ -52,12 +63,23 @@
     };
   }
 
+  // Reload, Back and Forward repeat a page's referrer and campaign, but nobody followed a link.
+  function isArrival() {
+    const [navigation] = performance.getEntriesByType("navigation");
+    return !["reload", "back_forward"].includes(navigation?.type);
+  }
+
   // Counts the site that linked to this page, if it is a different site.
   function countReferrer() {
     const referrer = hostOf(document.referrer);
     if (referrer && referrer !== hostOf(location.href)) {
       increment(dailyName("referrers", referrer));
     }
+  }
+
+  function countCampaign() {
+    const campaign = queryParameter("utm_campaign");
+    if (campaign) increment(dailyName("campaigns", campaign));
   }
 
   // Counts this browser as a visitor, identified by a random id in local storage.
@@ -71,14 +93,23 @@
     }
   }
 
-  // Sends an increment for a URL-encoded counter name. Robots send nothing.
+  // Sends an increment for a URL-encoded counter name. Robots and the site's owner send nothing.
   function increment(name, body) {
-    if (isRobot()) return;
+    if (isRobot() || isOwner()) return;
     navigator.sendBeacon(`${server}/increment/${name}`, body);
   }
 
   function isRobot() {
     return navigator.webdriver || ROBOT_PATTERNS.some(pattern => pattern.test(navigator.userAgent));
+  }
+
+  // The owner marks a browser in its console, with: localStorage.counterIgnore = "true"
+  function isOwner() {
+    try {
+      return localStorage.counterIgnore === "true";
+    } catch {
+      return false; // The browser forbids local storage.
+    }
   }
 
   // Returns "example.com" for "https://www.example.com:8443/a", or null if there is no host.
@@ -89,8 +120,26 @@
 
   // Returns the URL-encoded name of the current page's counter.
   function pageCounterName() {
-    const path = decodePath(location.pathname.slice(1));
-    return dailyName("views", path);
+    let page = trimSlashes(decodePath(location.pathname.slice(1)));
+
+    const route = trimSlashes(decodePath(hashRoute().path));
+    if (route) page += `#${route}`;
+
+    const pairs = pageParameters.filter(queryParameter).map(key => `${key}=${queryParameter(key)}`);
+    if (pairs.length > 0) page += `?${pairs.sort().join("&")}`;
+
+    return dailyName("views", page);
+  }
+
+  // Returns the parts of a route such as #/docs?tab=2. Both are empty if the URL has no route.
+  function hashRoute() {
+    const [, path = "", query = ""] = location.hash.match(HASH_ROUTE) ?? [];
+    return { path, query };
+  }
+
+  // Returns a parameter's first value in the query of the URL or of its route, or null.
+  function queryParameter(key) {
+    return new URLSearchParams(`${location.search}&${hashRoute().query}`).get(key);
   }
 
   // Decodes a path as if it were a query parameter, because decodeURIComponent() would throw on
@@ -104,8 +153,12 @@
   function dailyName(prefix, text) {
     const escaped = text.replace(NEEDS_ESCAPING, encodeURIComponent);
     const shortened = truncate(escaped, MAX_TEXT_BYTES);
-    const withoutTrailingSlashes = shortened.replace(/\/+$/, "");
-    return encodeURIComponent(`${prefix}/${withoutTrailingSlashes}@1d`);
+    return encodeURIComponent(`${prefix}/${trimSlashes(shortened)}@1d`);
+  }
+
+  // Returns a text without its trailing slashes.
+  function trimSlashes(text) {
+    return text.replace(/\/+$/, "");
   }
 
   // Returns as many whole characters of a text as fit in `maxBytes` bytes of UTF-8.

@@ -13,11 +13,15 @@ from tests.helpers import PROGRAM, run_program, wait_until
 
 EXAMPLES = PROGRAM.parent / "examples"
 LOADER = runpy.run_path(str(EXAMPLES / "access_log.py"))
+SITE = LOADER["Site"](hosts=["blog.example"], page_parameters=["p", "cat"])
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
 
 PATHS = {
     "/": "",
     "/?utm_source=mail": "",
+    "/?p=2&fbclid=a1&p=3": "?p=2",
+    "/?p=&utm_campaign=": "",
+    "/blog/?p=a+%40b&cat=%E9": "blog?cat=\ufffd&p=a %40b",
     "/page": "page",
     "/page/": "page",
     "/a//b.html": "a//b.html",
@@ -57,16 +61,21 @@ REQUESTS = {
     **{(path, "", PERSON): [f"views/{name}@1d"] for path, name in PATHS.items()},
     **{("/", url, PERSON): ["views/@1d", *names] for url, names in REFERRERS.items()},
     **{("/", "https://google.com/", robot): [] for robot in ROBOTS},
+    ("/", "", "[FBAN/FB4A;FBAV/500.0.0.1.2;]"): ["views/@1d"],
+    ("/?utm_campaign=50%+off%40", "", PERSON): ["views/@1d", "campaigns/50%25 off%40@1d"],
+    ("/?utm_campaign=/", "", PERSON): ["views/@1d", "campaigns/@1d"],
 }
 
 RUN_SCRIPT = """
 const [script, requests] = JSON.parse(require("fs").readFileSync(0, "utf8"));
 console.log(JSON.stringify(requests.map(([path, referrer, userAgent]) => {
   const sent = [];
+  const dataset = {server: "https://counter.example/", query: "p, cat"};
   require("vm").runInNewContext(script, {
     location: new URL(`https://www.blog.example${path}`),
-    document: {referrer},
-    navigator: {userAgent, sendBeacon: url => sent.push(url.split("/increment/")[1])},
+    document: {referrer, currentScript: {dataset, hasAttribute: () => false}},
+    performance: {getEntriesByType: () => []},
+    navigator: {userAgent, sendBeacon: url => sent.push(url.split("example/increment/")[1])},
     history: {pushState() {}, replaceState() {}},
     addEventListener() {}, TextEncoder, URLSearchParams,
   });
@@ -80,21 +89,30 @@ def log_line(path="/about", referrer="", agent=PERSON, *, days_ago=3, time="10:0
     return f'::1 - - [{stamp}] "GET {path} HTTP/1.1" 200 5 "{referrer or "-"}" "{agent or "-"}"\n'
 
 
+def caddy_line(path="/about", referrer="", agent=PERSON):
+    headers = {"Referer": [referrer], "User-Agent": [agent]} if agent else {}
+    uri, _, _fragment = path.partition("#")
+    request = {"remote_ip": "::1", "method": "GET", "uri": uri, "headers": headers}
+    time = datetime.now(timezone.utc) - timedelta(days=3)
+    return json.dumps({"ts": time.timestamp(), "request": request, "status": 200}) + "\n"
+
+
 def day(days_ago):
     return datetime.now(timezone.utc).date() - timedelta(days=days_ago)
 
 
 def find_names(line):
     try:
-        return LOADER["parse_view"](line, "blog.example").names
+        view = LOADER["find_view"](LOADER["parse_line"](line), SITE)
     except LOADER["Skipped"]:
         return []
+    return [view.page, *view.sources]
 
 
 def load(node, *logs):
     wait_until(lambda: node.app.tracker.has_joined)
     with Counters(node.url, timeout=60, deadline=120) as counters:
-        LOADER["load"](counters, [str(log) for log in logs], "blog.example")
+        LOADER["load"](counters, [str(log) for log in logs], SITE)
 
 
 @pytest.fixture
@@ -106,21 +124,64 @@ def write_log(tmp_path):
     return write
 
 
-def test_loader_names_the_counters_in_the_table():
-    assert {request: find_names(log_line(*request)) for request in REQUESTS} == REQUESTS
+def run_script(requests):
+    script = (EXAMPLES / "count_views.js").read_text(encoding="utf-8")
+    output = run_program("node", "-e", RUN_SCRIPT, input=json.dumps([script, requests]))
+    return [[unquote(name) for name in sent] for sent in json.loads(output)]
+
+
+@pytest.mark.parametrize("format_line", [log_line, caddy_line])
+def test_loader_names_the_counters_in_the_table(format_line):
+    assert {request: find_names(format_line(*request)) for request in REQUESTS} == REQUESTS
 
 
 def test_script_names_the_counters_in_the_table():
-    script = (EXAMPLES / "count_views.js").read_text(encoding="utf-8")
-    output = run_program("node", "-e", RUN_SCRIPT, input=json.dumps([script, list(REQUESTS)]))
-    names = [[unquote(name) for name in sent] for sent in json.loads(output)]
-    assert dict(zip(REQUESTS, names, strict=True)) == REQUESTS
+    assert dict(zip(REQUESTS, run_script(list(REQUESTS)), strict=True)) == REQUESTS
+
+
+def test_node_accepts_the_counters_in_the_table(node, write_log):
+    load(node, write_log(*(log_line(*request) for request in REQUESTS)))
+    counts = node.get("/counts?last=7").json()["counts"]
+    assert set(counts) == {name for names in REQUESTS.values() for name in names}
+
+
+def test_script_names_the_routes_after_the_hash():
+    routes = {
+        "/#/": ["views/@1d"],
+        "/#/docs/#top": ["views/#/docs@1d"],
+        "/app/#!/@ann?token=1&p=2": ["views/app#/%40ann?p=2@1d"],
+        "/#/?utm_campaign=spring": ["views/@1d", "campaigns/spring@1d"],
+    }
+    assert run_script([(url, "", PERSON) for url in routes]) == list(routes.values())
+
+
+def test_reload_is_a_view_but_no_new_referral(node, write_log):
+    arrival = log_line("/about?utm_campaign=spring", "https://bing.com/")
+    other_visitor = arrival.replace("::1", "::2")
+    load(node, write_log(arrival, other_visitor, arrival))
+    counts = node.get("/counts?last=7").json()["counts"]
+    assert counts == {"views/about@1d": 3, "referrers/bing.com@1d": 2, "campaigns/spring@1d": 2}
+
+
+def test_options_name_the_site_and_its_owner(node, write_log, monkeypatch):
+    visits = [caddy_line("/?p=1", f"https://{host}.example/") for host in "abcd"]
+    own_visits = [line.replace("::1", "2001:db8::7") for line in (log_line(), caddy_line())]
+    log = write_log(*visits, *own_visits)
+    options = "--site a.example,https://www.b.example --site c.example"
+    options += " --query p --ignore 192.0.2.7,2001:db8::/64"
+    monkeypatch.setattr("sys.argv", ["access_log.py", *options.split(), str(log)])
+    monkeypatch.setenv("COUNTER_SERVERS", node.url)
+    LOADER["main"]()
+    counts = node.get("/counts?last=7").json()["counts"]
+    assert counts == {"views/?p=1@1d": 4, "referrers/d.example@1d": 1}
 
 
 def test_only_pages_that_were_served_are_views():
     lines = [log_line(url) for url in ("/favicon.ico?2", "/?flav=rss20", "/blog/feed/")]
     lines += [log_line(url) for url in ("/api/session", "/a/../about")]
+    lines += [log_line(url) for url in ("/?p=a/../b", "/?utm_campaign=..")]
     lines += [log_line().replace(" 200 ", " 404 "), log_line().replace("GET", "HEAD"), "nonsense"]
+    lines += ['{"msg": "serving initial configuration"}', caddy_line()[:50]]
     assert [line for line in lines if find_names(line)] == []
     common_log_format = log_line().partition(' "-"')[0]
     assert find_names(common_log_format) == ["views/about@1d"]
@@ -144,7 +205,8 @@ def test_views_that_are_too_old_are_skipped_and_reported(start_node, write_log, 
 def test_the_larger_count_wins(node, write_log):
     node.post(f"/increment/views/about@1d?at={day(3)}&amount=2")  # as the script would
     for lines, views, referrals in [(1, 2, 1), (3, 3, 3), (3, 3, 3), (5, 5, 5), (4, 5, 5)]:
-        load(node, write_log(log_line(referrer="https://bing.com/") * lines))
+        line = log_line(referrer="https://bing.com/")
+        load(node, write_log(*(line.replace("::1", f"::{visitor}") for visitor in range(lines))))
         assert node.count(f"views/about@1d?at={day(3)}") == views
         assert node.count(f"referrers/bing.com@1d?at={day(3)}") == referrals
 

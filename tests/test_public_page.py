@@ -122,6 +122,32 @@ def test_routes_count_as_views_but_the_referrer_and_the_visitor_count_once(brows
 
 
 @pytest.mark.heavy
+def test_reload_is_a_view_but_no_new_referral(browser, site, visit):
+    site.add_page(
+        "/?utm_campaign=spring",
+        """<script>
+        Object.defineProperty(document, "referrer", {value: "https://bing.com/"});
+        if (navigator.webdriver) Object.defineProperty(navigator, "webdriver", {value: false});
+        </script>""",
+    )
+    visit("/?utm_campaign=spring")
+    browser.refresh()
+    browser.execute_script("location.hash = '/docs'")
+    counts = {"views/": 2, "views/#/docs": 1, "referrers/bing.com": 1, "campaigns/spring": 1}
+    wait_until(lambda: site.list_counts("") == counts)
+
+
+@pytest.mark.heavy
+def test_owner_can_leave_out_their_visits(browser, site, visit):
+    visit("/before")
+    browser.execute_script('localStorage.counterIgnore = "true"')
+    visit("/ignored")
+    browser.execute_script("delete localStorage.counterIgnore")
+    visit("/after")
+    wait_until(lambda: site.list_views() == {"views/before": 1, "views/after": 1})
+
+
+@pytest.mark.heavy
 def test_script_leaves_the_variables_of_the_page_alone(site, visit):
     site.add_page("/", "<script>const path = 1, name = 2; let count, server</script>")
     visit("/")
