@@ -120,7 +120,8 @@ class Meter:
             time: When the event happened, with a time zone.
             dimensions: A value for each of the meter's dimensions.
             user: Someone to count among the customer's active users.
-            cost: How much credit to debit, even if the balance then becomes negative.
+            cost: How much credit to debit, even if the balance then becomes negative. To give
+                credit back with a refund, make this negative too.
             thresholds: Totals to report in `crossed`, each once per customer and period. While a
                 node fails or returns, a threshold may be reported again.
             at: A time within the period to bill. The default is `time`.
@@ -129,6 +130,8 @@ class Meter:
             Refused: The event is invalid or older than `max_age`, or its id has been recorded
                 with other values.
         """
+        _require_type("amount", amount, int)
+        _require_type("cost", cost, int)
         if at is None:
             at = time
         total_name = self._total_name(customer)
@@ -142,6 +145,7 @@ class Meter:
             balance_name: -cost,
         }
         if user is not None:
+            _require_type("user", user, str)
             batch[f"{_prefix('users', customer)}{self._name}@{self._period}{UNIQUE_SUFFIX}"] = user
         if amount < 0:
             batch[self._marker_name(customer, "refunds")] = 1
@@ -233,6 +237,7 @@ class Meter:
         self, batch: Mapping[str, int | str], *, key: str, time: datetime, at: Time | None = None
     ) -> dict[str, int]:
         """Apply a batch so that a repetition is either recognized, or refused as too old."""
+        _require_type("time", time, datetime)
         if time.utcoffset() is None:
             raise ValueError("`time` needs a time zone, as in datetime.now(timezone.utc)")
 
@@ -285,6 +290,8 @@ class Meter:
     def _usage_name(self, customer: str, dimensions: Mapping[str, str]) -> str:
         if set(dimensions) != set(self._dimensions):
             raise ValueError(f"pass the dimensions {self._dimensions}, not {list(dimensions)}")
+        for dimension, value in dimensions.items():
+            _require_type(dimension, value, str)
         path = "/".join(_escape(dimensions[dimension]) for dimension in self._dimensions)
         return f"{_prefix(self._name, customer)}{path}@{self._period}"
 
@@ -295,12 +302,18 @@ class Meter:
         return f"{_prefix('meters', customer)}{self._name}/{label}@{self._period}"
 
 
+def _require_type(argument: str, value: object, expected: type) -> None:
+    if not isinstance(value, expected):
+        raise TypeError(f"convert `{argument}` from {type(value).__name__} to {expected.__name__}")
+
+
 def _balance_name(customer: str) -> str:
     return f"{_prefix('credit', customer)}balance"
 
 
 def _prefix(root: str, customer: str) -> str:
     """Return the start of a customer's counter names, such as "tokens/acme/"."""
+    _require_type("customer", customer, str)
     if not customer:
         raise ValueError("the customer is empty")
     return f"{root}/{_escape(customer)}/"

@@ -203,3 +203,10 @@ def test_invalid_arguments_are_explained(counters, meter, record):
         meter.add_credit("", "acme", 1, time=NOW)
     with pytest.raises(ValueError, match="customer is empty"):
         meter.erase_customer("")
+
+
+@pytest.mark.parametrize("argument", ["customer", "amount", "time", "user", "cost"])
+def test_argument_of_the_wrong_type_is_named(argument):
+    event = {"event_id": "event-1", "customer": "acme", "amount": 1, "time": NOW, argument: 1.5}
+    with pytest.raises(TypeError, match=f"convert `{argument}` from float"):
+        Meter(Mock(), "tokens", acks=1).record(**event)
