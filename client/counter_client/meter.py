@@ -13,7 +13,7 @@ counter, so that an access token can be limited to one customer:
 
 import hashlib
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from urllib.parse import unquote
@@ -33,7 +33,7 @@ ADVICE_BY_PROBLEM = {
     ),
     "/problems/key-too-old": (
         "the event is older than the meter's max_age of {days:g} days, so it may have counted "
-        "before: if it has not, pass the current time as `time`, and the event's time as `at`"
+        "before: if it has not, pass the current time as `time`, and any usage's own time as `at`"
     ),
 }
 
@@ -64,7 +64,8 @@ class Meter:
     Args:
         counters: The client.
         name: What is measured, such as "tokens".
-        dimensions: The properties by which usage is broken down, such as ["model"].
+        dimensions: The properties by which usage is broken down, such as ["model"]. They are
+            stored by position, so add a new one only at the end.
         period: The billing period, such as "1mo" or "1d".
         max_age: How late an event may be delivered, up to 40 days. The nodes keep one idempotency
             key for each event for this long.
@@ -78,7 +79,7 @@ class Meter:
         counters: Counters,
         name: str,
         *,
-        dimensions: Iterable[str] = (),
+        dimensions: Sequence[str] = (),
         period: str = "1mo",
         max_age: timedelta = timedelta(days=4),
         acks: int | None = None,
@@ -86,6 +87,8 @@ class Meter:
     ) -> None:
         if not VALID_NAME.fullmatch(name) or name in RESERVED_NAMES:
             raise ValueError(f"name the meter with one word other than {', '.join(RESERVED_NAMES)}")
+        if not isinstance(dimensions, list | tuple):
+            raise TypeError('pass the dimensions as a list, such as ["model"]')
         if acks is None:
             acks = min(2, len(counters.servers))
 
@@ -137,8 +140,8 @@ class Meter:
         total_name = self._total_name(customer)
         balance_name = _balance_name(customer)
 
-        # The balance is included even without a cost. With access tokens, the scope of a key
-        # depends on the batch's names, so an id could otherwise count with and without a cost.
+        # With access tokens, a key's scope is the batch's alphabetically first counter. Always
+        # including the balance keeps that scope the same, whether or not there is a cost.
         batch: dict[str, int | str] = {
             self._usage_name(customer, dimensions or {}): amount,
             total_name: amount,
@@ -170,14 +173,8 @@ class Meter:
         prefix = f"{self._name}/" if customer is None else _prefix(self._name, customer)
         counts = self._counters.counts(prefix, window=self._period, at=at, fresh=True)
 
-        usage: dict[UsageKey, int] = {}
-        for name, amount in counts:
-            _, owner, *values = _split(name)
-            # Events may have been recorded when the meter had more or fewer dimensions.
-            values += [""] * len(self._dimensions)
-            key = (owner, *values[: len(self._dimensions)])
-            usage[key] = usage.get(key, 0) + amount
-        return {key: amount for key, amount in usage.items() if amount}
+        usage = {tuple(_split(name)[1:]): amount for name, amount in counts}
+        return self._fit_to_dimensions(usage)
 
     def late_usage(self, invoiced: Mapping[UsageKey, int], *, at: Time) -> dict[UsageKey, int]:
         """Return how a period's usage has changed since it was invoiced.
@@ -185,10 +182,14 @@ class Meter:
         A late refund is negative. Erasing a customer does not count as a refund.
 
         Args:
-            invoiced: All that has been billed for the period, in the form that `usage` returns.
+            invoiced: What all customers have been billed for the period, including earlier late
+                usage, in the form that `usage` returns.
             at: A time within the period, or a month such as "2026-11".
         """
+        for key in invoiced:
+            _require_type("invoiced key", key, tuple)
         usage = self.usage(at=at)
+        invoiced = self._fit_to_dimensions(invoiced)
         refunds = self._count_by_customer(f"meters/*/{self._name}/refunds", self._period, at)
 
         late = {}
@@ -233,6 +234,15 @@ class Meter:
             for name in self._list_counters(root, customer):
                 self._counters.delete(name, **self._write_options)
 
+    def _fit_to_dimensions(self, usage: Mapping[UsageKey, int]) -> dict[UsageKey, int]:
+        """Regroup usage from a time when the meter had more or fewer dimensions, and drop zeros."""
+        fitted: dict[UsageKey, int] = {}
+        for (customer, *values), amount in usage.items():
+            values += [""] * len(self._dimensions)
+            key = (customer, *values[: len(self._dimensions)])
+            fitted[key] = fitted.get(key, 0) + amount
+        return {key: amount for key, amount in fitted.items() if amount}
+
     def _write_once(
         self, batch: Mapping[str, int | str], *, key: str, time: datetime, at: Time | None = None
     ) -> dict[str, int]:
@@ -254,8 +264,8 @@ class Meter:
     def _claim_thresholds(self, customer: str, reached: set[int], at: Time) -> list[int]:
         """Return the reached thresholds that no other call has reported, lowest first.
 
-        Whoever claims a threshold goes on to the lower ones. A later event therefore needs only
-        one request, however many thresholds the customer has passed.
+        This claims them from the highest down, and stops at the first that is already claimed,
+        because the call that claimed it also handles the lower ones.
         """
         claimed = []
         for threshold in sorted(reached, reverse=True):
@@ -269,7 +279,7 @@ class Meter:
         try:
             self._counters.increment(marker, max=1, at=at, **self._write_options)
         except NotCounted:
-            return False  # The marker is already set, or else the next event will try again.
+            return False  # The marker is already set, or no node is available.
         except (MayHaveCounted, NotSafeYet) as error:
             # A repeated notice is better than none, unless a node has seen another call's claim.
             return not isinstance(error.__cause__, OutOfBounds)

@@ -210,3 +210,9 @@ def test_argument_of_the_wrong_type_is_named(argument):
     event = {"event_id": "event-1", "customer": "acme", "amount": 1, "time": NOW, argument: 1.5}
     with pytest.raises(TypeError, match=f"convert `{argument}` from float"):
         Meter(Mock(), "tokens", acks=1).record(**event)
+
+
+def test_new_dimension_does_not_make_invoiced_usage_late(counters, meter):
+    before = Meter(counters, "tokens")
+    before.record("event-1", "acme", 100, time=NOW)
+    assert meter.late_usage(before.usage(at=NOW), at=NOW) == {}
