@@ -8,7 +8,7 @@ import pytest
 from counter.crdt.table import new_id
 from counter.model.names import Name
 from tests.cluster.fakes import new_idle_node, new_member, new_message, respond
-from tests.helpers import Client, add, delete, wait_until
+from tests.helpers import Client, add, delete, list_rows, wait_until
 
 
 class Scene:
@@ -43,7 +43,7 @@ class Scene:
         delete(self.node.store, "a")
         for _ in range(2):
             self.node.cleanup.collect_garbage()
-        return self.node.store.delta({}).rows == []
+        return list_rows(self.node.store.delta({})) == []
 
 
 def test_a_deleted_counter_is_removed_once_every_peer_has_the_deletion():
@@ -106,7 +106,7 @@ def test_a_deleted_name_leaves_every_node_while_all_of_them_keep_counting(monkey
                 client.delete("/count/churn")
 
     def is_anywhere(name):
-        return any(name in str(node.app.store.delta({}).rows) for node in cluster)
+        return any(name in str(list_rows(node.app.store.delta({}))) for node in cluster)
 
     for node in cluster:
         assert node.post("/increment/secret?acks=3").ok

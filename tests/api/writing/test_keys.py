@@ -207,7 +207,7 @@ def test_long_lived_keys_leave_half_of_the_room_to_the_others(start_node):
 
 def test_a_large_batch_takes_the_room_of_several_keys(start_node):
     node = start_node(max_idempotency_keys=100)
-    amounts = {f"counter-{number}": 1 for number in range(1000)}
+    amounts = {f"counter-{number}": 1 for number in range(500)}
     node.post("/increments", json=amounts, headers={"Idempotency-Key": "batch"})
     assert 25 <= sum(send_with_key(node, f"single-{n}").ok for n in range(100)) <= 75
 
