@@ -48,3 +48,22 @@ def test_a_period_may_begin_and_end_outside_the_block():
     shards = [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})]
     assert blocks.total({BLOCK: shards}, range(FIRST + 1, FIRST + 3)) == 6
     assert blocks.total({BLOCK: shards}, range(FIRST - 1, FIRST + 99)) == 15
+
+
+def test_an_array_widens_as_its_amounts_grow():
+    for sign in (1, -1):
+        amounts = new_amounts({0: 7})
+        expected = 0
+        for size in (1, 2, 4, 8):
+            amount = sign * 256**size // 4
+            amounts = blocks.add(amounts, FIRST + 1, amount)
+            expected += amount
+            assert list(amounts.values) == [7, expected]
+            assert amounts.values.itemsize == size
+
+
+def test_adding_to_a_shared_block_leaves_it_unchanged():
+    shared = blocks.single(FIRST + 1, 5)
+    blocks.add(shared, FIRST + 1, 1)
+    assert blocks.single(FIRST + 1, 5) is shared
+    assert shared == new_amounts({1: 5})
