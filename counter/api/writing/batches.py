@@ -43,14 +43,8 @@ from replication import Replicator
 BATCH_PARAMETERS = ("at", "mode", "dry_run", *CONCERN_PARAMETERS)
 MAX_ENTRIES = 1000
 
-
-@dataclass(slots=True)
-class Item:
-    """One entry as it appears in the body. Its time and value may be any JSON value."""
-
-    name: str
-    time: object
-    value: object
+# The name, time and value of an entry in the body. The time and the value may be any JSON value.
+Item = tuple[str, object, object]
 
 
 @dataclass
@@ -120,14 +114,15 @@ class BatchApi:
         may_write_everything = grant.may_write_everything()
 
         batch = Batch(entries={}, rejections={})
-        for number, item in enumerate(_list_items(request.http.body)):
+        for number, (text, time, value) in enumerate(_list_items(request.http.body)):
             try:
-                name = parse_name(item.name)
+                name = parse_name(text)
                 if not may_write_everything and not grant.may_write(name):
-                    raise grant.denial(f"change {item.name}")
-                batch.entries[number] = self._parse_entry(name, item, action, default_at, now)
+                    raise grant.denial(f"change {text}")
+                at = default_at if time is None else self._parse_time(time)
+                batch.entries[number] = self._parse_entry(name, value, action, at, now)
             except Invalid as error:
-                batch.rejections[number] = Invalid(f"{item.name!r}: {error.detail}")
+                batch.rejections[number] = Invalid(f"{text!r}: {error.detail}")
             except Rejected as rejection:
                 batch.rejections[number] = rejection
 
@@ -135,18 +130,17 @@ class BatchApi:
             require_windowed(entry.name for entry in batch.entries.values())
         return batch
 
-    def _parse_entry(
-        self, name: Name, item: Item, action: Action, default_at: Span | None, now: float
-    ) -> Entry:
-        at = default_at
-        if item.time is not None:
-            at = parse_time("the time", str(item.time), self.calendar.zone)
+    def _parse_time(self, time: object) -> Span:
+        return parse_time("the time", str(time), self.calendar.zone)
 
+    def _parse_entry(
+        self, name: Name, value: object, action: Action, at: Span | None, now: float
+    ) -> Entry:
         # isinstance() would also accept true and false.
-        if type(item.value) is int and abs(item.value) <= MAX_AMOUNT:
-            entry = self.parser.new_entry(name, item.value, at, now)
+        if type(value) is int and abs(value) <= MAX_AMOUNT:
+            entry = self.parser.new_entry(name, value, at, now)
         else:
-            entry = self.parser.parse_entry(name, _to_options(item.value, action), at, now)
+            entry = self.parser.parse_entry(name, _to_options(value, action), at, now)
 
         if at and action is Action.RESET:
             self._require_start_of_window(entry, at)
@@ -187,13 +181,13 @@ def _prefers_lenient(header: str) -> bool:
 def _list_items(body: bytes) -> list[Item]:
     """Return the entries of a body in order. Raises Invalid if the body has the wrong shape."""
     document = parse_json(body)
-    items = []
+    items: list[Item] = []
     if isinstance(document, dict):
         for name, value in document.items():
             if isinstance(value, list):
                 items.extend(_expand_list(name, value))
             else:
-                items.append(Item(name, None, value))
+                items.append((name, None, value))
 
     if not 1 <= len(items) <= MAX_ENTRIES:
         raise Invalid(f"the body must be a JSON object of names with 1 to {MAX_ENTRIES} amounts")
@@ -203,9 +197,9 @@ def _list_items(body: bytes) -> list[Item]:
 def _expand_list(name: str, elements: list[Any]) -> list[Item]:
     """Return an item for each member, or for each [TIME, AMOUNT] pair, in a list."""
     if elements and all(isinstance(element, str) for element in elements):
-        return [Item(name, None, member) for member in elements]
+        return [(name, None, member) for member in elements]
     if elements and all(isinstance(element, list) and len(element) == 2 for element in elements):
-        return [Item(name, time, amount) for time, amount in elements]
+        return [(name, time, amount) for time, amount in elements]
     raise Invalid(f"{name!r}: expected an amount, or a list of members or [TIME, AMOUNT]")
 
 
