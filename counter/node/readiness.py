@@ -20,6 +20,7 @@ from counter.store.store import Store
 # Joining usually takes less than this, so a request that arrives this early waits for it.
 HOLD_S = 2.0
 CATCHING_UP = "this node is still catching up; try another one"
+CATCHING_UP_STATES = (JoinState.FETCHING, JoinState.SAVING, JoinState.MEETING_PEERS)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,7 +61,7 @@ class Readiness:
         may be about to receive a spare replica, and so waits instead of beginning a new one.
         """
         if not self.wait_for_join():
-            has_found_cluster = self.joiner.state in (JoinState.FETCHING, JoinState.MEETING_PEERS)
+            has_found_cluster = self.joiner.state in CATCHING_UP_STATES
             if needs_counts or has_found_cluster:
                 raise Rejected(Reason.NOT_READY, CATCHING_UP)
         if needs_clock:
