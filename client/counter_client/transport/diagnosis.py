@@ -1,12 +1,9 @@
-"""Turns a failed attempt into the exception that says whether the request was counted.
+"""Turns an unsuccessful response into the exception that says whether the request was counted.
 
 The section "Errors and retries" of the client's README shows the same rules as a table.
 """
 
-import ssl
 from http import HTTPStatus
-
-from urllib3.exceptions import ConnectTimeoutError
 
 from ..errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refused, Unreachable
 from .messages import Request, Response
@@ -93,15 +90,3 @@ def parse_retry_after(response: Response) -> float:
     if value.isdecimal():
         return float(value)
     return 0.0  # The header is missing, or a proxy has sent a date, which the client ignores.
-
-
-def diagnose_exception(error: Exception) -> CounterError:
-    """Return the `CounterError` for an attempt that ended without a readable response."""
-    cause = error.__cause__ or error.__context__ or error
-
-    # In urllib3, a refused connection and an unknown host are also ConnectTimeoutErrors.
-    could_not_connect = isinstance(error, ConnectTimeoutError)
-    has_bad_certificate = isinstance(cause, ssl.CertificateError)
-    if could_not_connect or has_bad_certificate:
-        return Unreachable(str(cause))
-    return MayHaveCounted(str(cause))

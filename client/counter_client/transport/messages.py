@@ -3,10 +3,9 @@
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from http.client import HTTPResponse
 from typing import Any
 from urllib.parse import quote, urlencode
-
-import urllib3
 
 from ..values import to_text
 
@@ -98,11 +97,13 @@ class Response:
     """An HTTP response from a node, or from a proxy in front of the node.
 
     Attributes:
-        http: The underlying urllib3 response.
+        http: The status and the headers. An event stream is also read from here.
+        body: The whole body, which is empty for an event stream.
         fields: The decoded JSON body, which is empty if the body is not JSON.
     """
 
-    http: urllib3.BaseHTTPResponse
+    http: HTTPResponse
+    body: bytes
     fields: Mapping[str, Any]
 
     @property

@@ -1,18 +1,13 @@
 """The client's view of one node: a connection pool, and whether the node has failed recently."""
 
-# getaddrinfo() imports this codec lazily, and a fork during that import would deadlock the child.
-import encodings.idna  # noqa: F401
 import json
 import logging
 import time
-from urllib.parse import urlsplit
 
-import urllib3
-from urllib3.exceptions import HTTPError
-
-from ..errors import CounterError, NotSafeYet, Refused
-from .diagnosis import check_response, diagnose_exception
+from ..errors import CounterError, MayHaveCounted, NotSafeYet, Refused, Unreachable
+from .diagnosis import check_response
 from .messages import Request, Response
+from .pool import NETWORK_ERRORS, ConnectionPool
 from .process import ProcessLocal
 from .settings import Settings
 
@@ -20,7 +15,6 @@ log = logging.getLogger("counter_client")
 
 COOLDOWN_S = 5.0  # After a failure, a node is tried last for this long.
 STREAM_TIMEOUT_S = 20.0  # Nodes send a comment every 15 seconds on an idle event stream.
-MAX_IDLE_CONNECTIONS = 128
 
 # These problems lie with a node's peers or with the whole cluster, and not with the node itself.
 CLUSTER_PROBLEMS = {"/problems/keys-full", "/problems/not-arrived", "/problems/peers-late"}
@@ -31,9 +25,8 @@ class Node:
 
     def __init__(self, url: str, settings: Settings) -> None:
         self.url = url
-        self._base_path = urlsplit(url).path
         self._settings = settings
-        self._pool = ProcessLocal(self._create_pool)
+        self._pool = ProcessLocal(lambda: ConnectionPool(url, settings))
         self._cooldown_ends_at: float | None = None  # This is None while the node is healthy.
 
     def send(self, request: Request, timeout: float, clock_offset: float = 0.0) -> Response:
@@ -71,7 +64,7 @@ class Node:
         return ends_at is not None and time.monotonic() < ends_at
 
     def close(self) -> None:
-        """Discard the connection pool. urllib3 closes it once no request is using it."""
+        """Discard the connection pool, which closes once no request is using it."""
         self._pool.clear()
 
     def _exchange(self, request: Request, timeout: float, clock_offset: float) -> Response:
@@ -79,31 +72,21 @@ class Node:
         if request.is_stream:
             timeout = STREAM_TIMEOUT_S
 
+        headers = self._settings.headers | request.to_headers(clock_offset)
+        pool = self._pool.get()
         try:
-            http = self._pool.get().urlopen(
-                request.method,
-                self._base_path + request.target,
-                body=request.body,
-                headers=self._settings.headers | request.to_headers(clock_offset),
-                timeout=urllib3.Timeout(total=timeout),
-                retries=False,
-                redirect=False,
-                preload_content=not request.is_stream,
-            )
+            http, body = pool.send(request, headers, timeout)
             is_json = "json" in http.headers.get("Content-Type", "")
-            fields = json.loads(http.data) if is_json else {}
-        except (HTTPError, json.JSONDecodeError) as error:
+            fields = json.loads(body) if is_json else {}
+        except Unreachable:
+            self.close()  # The next pool reads the TLS files again, which may have been renewed.
+            raise
+        except (*NETWORK_ERRORS, json.JSONDecodeError) as error:
             # If a NAT has dropped this connection, it has dropped the idle connections too.
             self.close()
-            raise diagnose_exception(error) from error
+            raise MayHaveCounted(str(error)) from error
 
-        return Response(http, fields)
-
-    def _create_pool(self) -> urllib3.HTTPConnectionPool:
-        tls_options = {}
-        if self.url.startswith("https:"):
-            tls_options["ssl_context"] = self._settings.create_tls_context()
-        return urllib3.connection_from_url(self.url, maxsize=MAX_IDLE_CONNECTIONS, **tls_options)
+        return Response(http, body, fields)
 
     def _record_healthy(self) -> None:
         if self._cooldown_ends_at is not None:

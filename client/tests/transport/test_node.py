@@ -15,6 +15,7 @@ from counter_client.transport.settings import Settings
 from scripted_node import (
     COUNTED,
     HANG,
+    response,
 )
 
 from tests.helpers import wait_until
@@ -63,6 +64,39 @@ def test_timeout_discards_all_idle_connections(scripted_node, connect):
         counters.count(deadline=0.5)
     counters.count()
     assert node.connections_accepted == 3
+
+
+def test_connection_is_reused_until_the_server_announces_its_end(scripted_node, connect):
+    node = scripted_node(COUNTED, response(200, {"count": 8}, Connection="close"), COUNTED)
+    counters = connect(node)
+    assert [counters.count() for _ in range(4)] == [7, 8, 7, 7]
+    assert node.connections_accepted == 2
+
+
+def test_stream_is_read_from_a_proxy_that_keeps_the_connection_alive(scripted_node, connect):
+    head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked"
+    event = b'data: {"count": 8}\n\n'
+    node = scripted_node(COUNTED, b"%s\r\n\r\n%x\r\n%s\r\n" % (head, len(event), event), COUNTED)
+    counters = connect(node)
+    values = counters.watch()
+    assert [next(values), next(values)] == [7, 8]
+    assert counters.count() == 7
+    assert node.connections_accepted == 2
+    values.close()
+
+
+@pytest.mark.parametrize("url", ["http://a..b", "http://127.0.0.1:99999"])
+def test_impossible_address_is_unreachable(url):
+    node = Node(url, Settings(url, token=None, ca_file=None, cert=None))
+    with pytest.raises(Unreachable):
+        node.send(Request("POST", "/increment"), timeout=20)
+
+
+def test_failed_tls_handshake_has_not_counted(shared_node):
+    url = str(shared_node).replace("http:", "https:")
+    node = Node(url, Settings(url, token=None, ca_file=None, cert=None))
+    with pytest.raises(Unreachable):
+        node.send(Request("POST", "/increment"), timeout=20)
 
 
 def test_full_key_table_is_a_passing_condition(connect, caplog):
