@@ -74,11 +74,12 @@ spec:
             preStop:
               exec:
                 command: [sleep, "5"]
+          # Loading a data file with ten million idempotency keys takes several minutes.
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
-            failureThreshold: 60
+            failureThreshold: 600
           # Tolerate five minutes of failed probes. Overload or a slow network affects every pod
           # at once, and restarting them all would lose the in-memory counts.
           livenessProbe:
@@ -94,7 +95,7 @@ spec:
           # counter is written only once. See "Capacity" in docs/operations.md.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
-            limits: {memory: 3Gi}
+            limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
