@@ -1,4 +1,4 @@
-"""Convert a CSV export of 3.1 for 4.0. docs/guides/migrating.md has the steps.
+"""Convert a CSV export of 3.1 for version 4. docs/guides/migrating.md has the steps.
 
     python examples/convert_export.py < old.csv > new.csv
     python examples/convert_export.py --keep < old.csv
@@ -43,7 +43,7 @@ class OldRow:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Convert a CSV export of 3.1 for 4.0.")
+    parser = argparse.ArgumentParser(description="Convert a CSV export of 3.1 for version 4.")
     parser.add_argument("--keep", action="store_true", help="print the retention rules instead")
     options = parser.parse_args()
 
