@@ -1,4 +1,4 @@
-"""Stores the rows of idempotency records in about 60 bytes each.
+"""Stores the rows of idempotency records in about 60 bytes each, including their index.
 
 A record is written once, is read only if its request is retried, and then expires. So each
 replica's records are kept in a log of pages, of which all but the last are compressed:
@@ -38,10 +38,10 @@ class Page:
     Attributes:
         number: Identifies the page in the index.
         replica: The replica that wrote the records.
-        rows: The records, oldest first. Only a page whose rows are still a list takes more.
+        rows: The records, oldest first. They are a list until the page is full, and then packed.
         characters: The total length of the rows' values.
         last_seq: The sequence number of the newest row.
-        expires_at: The Unix time at which the first of the records expires.
+        expires_at: The earliest Unix time at which any of the records expires.
     """
 
     number: int
@@ -149,16 +149,22 @@ class KeyLog:
         position = bisect_left(log, page.last_seq, key=BY_LAST_SEQ)
         previous = log[position - 1] if position > 0 else None
 
-        if remaining:
-            if not previous or previous.characters + _characters(remaining) > PACK_CHARACTERS:
-                self._rewrite(page, remaining)
-                return
-            for row in remaining:
-                self._index.remove(digest_of(row), page.number)
-                self._index.add(digest_of(row), previous.number)
-            self._rewrite(previous, [*previous.rows, *remaining])
+        if not remaining:
+            self._delete_page(log, position)
+        elif previous and previous.characters + _characters(remaining) <= PACK_CHARACTERS:
+            self._move_rows(remaining, source=page, target=previous)
+            self._delete_page(log, position)
+        else:
+            self._rewrite(page, remaining)
 
-        del log[position]
+    def _move_rows(self, rows: list[Row], *, source: Page, target: Page) -> None:
+        for row in rows:
+            self._index.remove(digest_of(row), source.number)
+            self._index.add(digest_of(row), target.number)
+        self._rewrite(target, [*target.rows, *rows])
+
+    def _delete_page(self, log: list[Page], position: int) -> None:
+        page = log.pop(position)
         del self._pages[page.number]
 
     def _rewrite(self, page: Page, rows: list[Row]) -> None:
@@ -215,6 +221,11 @@ class PageIndex:
         rest, bucket_number = divmod(hash(digest), BUCKETS)
         fingerprint = rest % FINGERPRINTS
         return self._buckets[bucket_number], fingerprint * PAGE_NUMBERS
+
+
+def slot_for(digest: str, replica: str) -> str:
+    """Return the slot of a replica's record for a key. digest_of() takes it apart again."""
+    return digest + replica
 
 
 def digest_of(row: Row) -> str:

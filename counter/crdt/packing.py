@@ -15,9 +15,10 @@ from counter.crdt.slots import KeySlot
 from counter.crdt.table import Row, Rows
 
 # Records are packed once their values are this long together, which takes about a hundred. Larger
-# packs would compress better, but looking up a retried key would take longer.
+# pages would compress better, but looking up a retried key would take longer.
 PACK_CHARACTERS = 6000
-RUN_CHARACTERS = 150 * PACK_CHARACTERS  # split_rows() sorts this much at a time.
+PAGES_PER_RUN = 150
+RUN_CHARACTERS = PAGES_PER_RUN * PACK_CHARACTERS  # split_rows() sorts this much at a time.
 
 
 class PackedRows:
@@ -39,17 +40,17 @@ class PackedRows:
         return map(Row, seqs, seqs, replicas, slots, values)
 
 
-Run = list[Rows]  # Consecutive pieces of one sequence of rows, oldest first.
+Run = list[Rows]  # Consecutive pages of one sequence of rows, oldest first.
 
 
 @dataclass(frozen=True)
 class MergedRuns:
-    """The rows of several runs, oldest first. Iterating unpacks one piece of each run at a time."""
+    """The rows of several runs, oldest first. Iterating unpacks one page of each run at a time."""
 
     runs: list[Run]
 
     def __len__(self) -> int:
-        return sum(len(piece) for run in self.runs for piece in run)
+        return sum(len(page) for run in self.runs for page in run)
 
     def __iter__(self) -> Iterator[Row]:
         yield from heapq.merge(*(chain.from_iterable(run) for run in self.runs))
@@ -79,13 +80,13 @@ def split_rows(rows: Iterable[Row]) -> tuple[list[Row], Rows]:
             unsorted = []
             characters = 0
 
-    last_run = sorted(unsorted)
+    last_page = sorted(unsorted)
     if not runs:
-        return others, last_run  # Most messages have so few records that none is packed.
-    return others, MergedRuns([*runs, [last_run]])
+        return others, last_page  # Most messages have so few records that none is packed.
+    return others, MergedRuns([*runs, [last_page]])
 
 
 def _pack_run(rows: list[Row]) -> Run:
-    rows_per_pack = max(1, len(rows) * PACK_CHARACTERS // RUN_CHARACTERS)
-    starts = range(0, len(rows), rows_per_pack)
-    return [PackedRows(rows[start : start + rows_per_pack]) for start in starts]
+    rows_per_page = max(1, len(rows) // PAGES_PER_RUN)
+    starts = range(0, len(rows), rows_per_page)
+    return [PackedRows(rows[start : start + rows_per_page]) for start in starts]

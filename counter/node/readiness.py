@@ -33,7 +33,7 @@ class Readiness:
     peer_clocks: PeerClocks
     progress: Progress
 
-    def can_serve_anything(self) -> bool:
+    def can_serve_everything(self) -> bool:
         """Return whether this node has joined and trusts its clock, as is usual."""
         return self.tracker.has_joined and not self.peer_clocks.is_own_clock_wrong()
 

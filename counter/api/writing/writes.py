@@ -106,10 +106,9 @@ class WriteParser:
         """
         write = Write(entries, now, action)
         has_key = "idempotency-key" in request.http.headers
-        if not self._readiness.can_serve_anything():
+        if not self._readiness.can_serve_everything():
             self._wait_until_writable(write, has_key=has_key)
-        is_public = request.overflow is not None
-        if has_key and is_public:
+        if has_key and request.is_public:
             write.key = parse_public_key(request, write.now)
         elif has_key and entries:
             write.key = parse_key(request, write, self._default_ttl_s)
