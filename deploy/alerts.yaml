@@ -95,7 +95,7 @@ groups:
           "limit", "--max-counters", "", "")
           or label_replace(counter_windows / counter_windows_limit,
           "limit", "--max-windows", "", "")
-          or label_replace(counter_idempotency_keys / counter_idempotency_keys_limit,
+          or label_replace(counter_idempotency_keys_usage_ratio,
           "limit", "--max-idempotency-keys", "", "")) > 0.8
         for: 1m
         labels: {severity: warning}

@@ -49,6 +49,18 @@ def test_counters_of_past_windows_are_not_in_use(node):
     assert metrics["counter_counters_in_use",] == 1
 
 
+def test_long_lived_keys_show_as_full_when_they_are_rejected(start_node):
+    node = start_node(max_idempotency_keys=4)
+    for key in "abc":
+        response = node.post(
+            "/increment", headers={"Idempotency-Key": key, "Idempotency-TTL": "86400"}
+        )
+    assert response.json()["type"] == "/problems/keys-full"
+    metrics = read_metrics(node.get("/metrics").text)
+    assert metrics["counter_idempotency_keys",] == 2
+    assert metrics["counter_idempotency_keys_usage_ratio",] == 1
+
+
 def test_requests_are_counted_by_route_and_status(node):
     for path in ("/count/a", "/count/b", "/count?x=1", "/wrong", "/wrong/2"):
         node.get(path)

@@ -201,7 +201,7 @@ def test_each_tenant_gets_half_of_the_room_that_is_left(start_with_tokens):
 def test_long_lived_keys_leave_half_of_the_room_to_the_others(start_node):
     node = start_node(max_idempotency_keys=4)
     assert sum(send_with_key(node, f"long-{n}", "86400").ok for n in range(4)) == 2
-    assert "long-lived" in send_with_key(node, "long", "86400").json()["detail"]
+    assert "long TTL" in send_with_key(node, "long", "86400").json()["detail"]
     assert sum(send_with_key(node, f"default-{n}").ok for n in range(4)) == 2
 
 
