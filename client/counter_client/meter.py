@@ -29,7 +29,7 @@ RESERVED_NAMES = ("users", "credit", "meters")
 ADVICE_BY_PROBLEM = {
     "/problems/keys-full": (
         "the nodes cannot remember more events: raise --max-idempotency-keys to over twice the "
-        "number of events in {days:g} days, or lower the meter's max_age"
+        "number of events in the meter's max_age of {days:g} days"
     ),
     "/problems/key-too-old": (
         "the event is older than the meter's max_age of {days:g} days, so it may have counted "
@@ -68,7 +68,8 @@ class Meter:
             stored by position, so add a new one only at the end.
         period: The billing period, such as "1mo" or "1d".
         max_age: How late an event may be delivered, up to 40 days. The nodes keep one idempotency
-            key for each event for this long.
+            key for each event for this long. Drain your queue before you raise it, because an
+            event whose key has already expired would be accepted again.
         acks: How many nodes must have a write before a call returns. The default is 2 if the
             client has several URLs, and otherwise 1.
         durable: Whether a write must also be on disk, which requires nodes with --data.
