@@ -12,6 +12,7 @@ counter, so that an access token can be limited to one customer:
 """
 
 import hashlib
+import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -23,6 +24,8 @@ from .errors import CounterError, MayHaveCounted, NotCounted, NotSafeYet, OutOfB
 from .names import UNIQUE_SUFFIX, escape_name, strip_window
 from .values import Time, WriteOptions
 
+log = logging.getLogger("counter_client")
+
 VALID_NAME = re.compile(r"\w[\w.-]*")
 RESERVED_NAMES = ("users", "credit", "meters")
 
@@ -33,7 +36,8 @@ ADVICE_BY_PROBLEM = {
     ),
     "/problems/key-too-old": (
         "the event is older than the meter's max_age of {days:g} days, so it may have counted "
-        "before: if it has not, pass the current time as `time`, and any usage's own time as `at`"
+        "before. If you are sure that it has not, pass the current time as `time`. To bill usage "
+        "in its original period, also pass the original time as `at`"
     ),
 }
 
@@ -268,19 +272,29 @@ class Meter:
         This claims them from the highest down, and stops at the first that is already claimed,
         because the call that claimed it also handles the lower ones.
         """
-        claimed = []
+        crossed = []
         for threshold in sorted(reached, reverse=True):
-            if not self._claim(self._marker_name(customer, str(threshold)), at):
-                break
-            claimed.append(threshold)
-        return sorted(claimed)
+            try:
+                if not self._claim(self._marker_name(customer, str(threshold)), at):
+                    break
+            except NotCounted as error:
+                log.warning("cannot mark the threshold %d as reported: %s", threshold, error)
+                if threshold == max(reached):
+                    return []  # The customer's next event tries again.
+                # Later calls will stop at a higher threshold, so this call must report this one.
+            crossed.append(threshold)
+        return sorted(crossed)
 
     def _claim(self, marker: str, at: Time) -> bool:
-        """Try to raise a counter from 0 to 1, and return whether this call may have done so."""
+        """Try to raise a counter from 0 to 1, and return whether this call may have done so.
+
+        Raises:
+            NotCounted: No node is available, or the nodes have no capacity for the counter.
+        """
         try:
             self._counters.increment(marker, max=1, at=at, **self._write_options)
-        except NotCounted:
-            return False  # The marker is already set, or no node is available.
+        except OutOfBounds:
+            return False
         except (MayHaveCounted, NotSafeYet) as error:
             # A repeated notice is better than none, unless a node has seen another call's claim.
             return not isinstance(error.__cause__, OutOfBounds)

@@ -3,7 +3,7 @@
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
-from unittest.mock import Mock
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 from counter_client import (
@@ -172,6 +172,23 @@ def test_threshold_is_reported_if_its_claim_may_have_won(counters, record, error
     error.__cause__ = cause
     counters.increment = Mock(side_effect=error)
     assert record(1, 1, thresholds=[1]).crossed == crossed
+
+
+def test_outage_between_two_claims_loses_no_threshold(counters, record):
+    counters.increment = Mock(wraps=counters.increment, side_effect=[DEFAULT, Unreachable()])
+    assert record(1, 1200, thresholds=[800, 1000]).crossed == [800, 1000]
+
+
+def test_threshold_that_a_full_node_cannot_mark_is_logged_and_reported_later(connect, caplog):
+    with run_node("--max-counters", "3") as url:
+        counters = connect(url)
+        counters.increment("other")
+        meter = Meter(counters, "calls", durable=False)
+        assert meter.record("1", "acme", 900, time=NOW, thresholds=[800]).crossed == []
+        assert "--max-counters" in caplog.text
+
+        counters.delete("other")
+        assert meter.record("2", "acme", 1, time=NOW, thresholds=[800]).crossed == [800]
 
 
 def test_old_event_is_refused_with_advice_that_works(meter, record):
