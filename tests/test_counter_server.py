@@ -4,10 +4,14 @@ import json
 import os
 import signal
 import stat
+from unittest.mock import Mock
 
 import pytest
 
-from tests.helpers import UNREACHABLE, get_problem, wait_until, write_private
+from counter.config import Config
+from counter_server import running
+from tests.disk.files import load
+from tests.helpers import UNREACHABLE, add, get_problem, wait_until, write_private
 
 
 def wait_until_connected(*nodes):
@@ -148,3 +152,11 @@ def test_nodes_that_claim_one_address_are_told_to_advertise_another(start_node, 
     seed = start_node(advertise=UNREACHABLE)
     start_node(advertise=UNREACHABLE, peers=(seed.address,))
     wait_until(lambda: f"set --advertise: addr={UNREACHABLE}" in caplog.text)
+
+
+def test_counts_are_saved_even_if_handing_them_to_the_peers_fails(tmp_path, monkeypatch):
+    monkeypatch.setattr("counter.node.shutdown.Shutdown.run", Mock(side_effect=MemoryError))
+    path = tmp_path / "data"
+    with pytest.raises(MemoryError), running(Config(port=0, data=str(path))) as started:
+        add(started.node.store, "visits")
+    assert load(path).has_counter("visits")
