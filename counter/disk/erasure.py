@@ -1,0 +1,55 @@
+"""Decides when the data file has to be vacuumed, to erase the names of deleted counters.
+
+SQLite can leave copies of a deleted row in unused parts of the file. A vacuum removes those copies,
+but it rewrites the whole file, so it should follow only a deletion. The file sees rows rather than
+requests, and recognizes a deletion by its two effects:
+
+                  a name vanishes   tombstones are purged
+    expiry        sometimes         no
+    reset to 5    no                yes
+    deletion      yes               yes
+"""
+
+from collections.abc import Callable
+
+from counter.crdt.slots import AnyShard, Baseline, Slot, Undo
+from counter.crdt.table import Vector
+
+
+class DeletionTracker:
+    """Knows whether a counter has been deleted since the last vacuum. Not thread-safe.
+
+    Args:
+        purged: The file's purged vector; see crdt/table.py.
+        has_counter: Returns whether the store still has a counter.
+    """
+
+    def __init__(self, purged: Vector, has_counter: Callable[[str], bool]) -> None:
+        self._has_counter = has_counter
+        self._purged = purged
+
+        # A crash may have prevented a vacuum, so a file that has ever had a deletion needs one.
+        self._have_tombstones_been_purged = bool(purged)
+        self._has_name_vanished = bool(purged)
+
+    @property
+    def needs_vacuum(self) -> bool:
+        """Whether the file may still contain the name of a deleted counter."""
+        return self._has_name_vanished and self._have_tombstones_been_purged
+
+    def record_save(self, purged: Vector, dropped: list[Slot]) -> None:
+        """Record the purged vector that a save has written, and the slots that it has deleted."""
+        if purged != self._purged:
+            self._purged = purged
+            self._have_tombstones_been_purged = True
+        if any(self._names_vanished_counter(slot) for slot in dropped):
+            self._has_name_vanished = True
+
+    def record_vacuum(self) -> None:
+        """Record that a vacuum has succeeded."""
+        self._have_tombstones_been_purged = False
+        self._has_name_vanished = False
+
+    def _names_vanished_counter(self, slot: Slot) -> bool:
+        shard = slot.shard if isinstance(slot, Baseline | Undo) else slot
+        return isinstance(shard, AnyShard) and not self._has_counter(shard.counter)
