@@ -9,9 +9,9 @@ from unittest import mock
 import pytest
 
 from counter.cluster.protocol import Message
-from counter.crdt.idempotency import Key
-from counter.crdt.keylog import KeyLog, digest_of
-from counter.crdt.packing import split_rows
+from counter.crdt.retries.idempotency import Key
+from counter.crdt.retries.keylog import KeyLog, digest_of
+from counter.crdt.retries.packing import split_rows
 from counter.crdt.table import Row, new_id
 from tests.cluster.fakes import new_message
 from tests.helpers import HOUR, NOW, add, count, new_store, sync
@@ -29,9 +29,11 @@ def expiry_of(row):
 
 @pytest.mark.parametrize("seed", range(10))
 def test_log_agrees_with_a_list(seed, monkeypatch):
-    monkeypatch.setattr("counter.crdt.keylog.PACK_CHARACTERS", 20)
-    monkeypatch.setattr("counter.crdt.keylog.BUCKETS", 2)  # so that keys collide in the index
-    monkeypatch.setattr("counter.crdt.keylog.FINGERPRINTS", 8)
+    monkeypatch.setattr("counter.crdt.retries.keylog.PACK_CHARACTERS", 20)
+    monkeypatch.setattr(
+        "counter.crdt.retries.keylog.BUCKETS", 2
+    )  # so that keys collide in the index
+    monkeypatch.setattr("counter.crdt.retries.keylog.FINGERPRINTS", 8)
     rng = random.Random(seed)
     log = KeyLog(expiry_of)
     rows = []
@@ -61,7 +63,7 @@ def test_log_agrees_with_a_list(seed, monkeypatch):
 
 
 def test_long_lived_keys_share_pages_once_the_others_have_expired(monkeypatch):
-    monkeypatch.setattr("counter.crdt.keylog.PACK_CHARACTERS", 100)
+    monkeypatch.setattr("counter.crdt.retries.keylog.PACK_CHARACTERS", 100)
     log = KeyLog(expiry_of)
     for seq in range(1, 5001):
         expires_at = 9 if seq % 100 == 0 else 1
@@ -72,8 +74,8 @@ def test_long_lived_keys_share_pages_once_the_others_have_expired(monkeypatch):
 
 
 def test_records_of_a_file_are_sorted_in_runs(monkeypatch):
-    monkeypatch.setattr("counter.crdt.packing.PACK_CHARACTERS", 7)
-    monkeypatch.setattr("counter.crdt.packing.RUN_CHARACTERS", 30)
+    monkeypatch.setattr("counter.crdt.retries.packing.PACK_CHARACTERS", 7)
+    monkeypatch.setattr("counter.crdt.retries.packing.RUN_CHARACTERS", 30)
     rows = [new_row(seq, REPLICAS[seq % 2], 1) for seq in range(1, 200)]
     others, records = split_rows(random.Random(1).sample(rows, len(rows)))
     assert (others, len(records), list(records)) == ([], len(rows), rows)
@@ -105,8 +107,8 @@ def test_retry_in_the_middle_of_a_merge_counts_once():
 @pytest.mark.heavy
 def test_joining_node_needs_little_memory_for_each_key(monkeypatch):
     # These two cost a fixed amount of memory, so they are scaled down with the number of keys.
-    monkeypatch.setattr("counter.crdt.packing.RUN_CHARACTERS", 90_000)
-    monkeypatch.setattr("counter.crdt.keylog.BUCKETS", 16)
+    monkeypatch.setattr("counter.crdt.retries.packing.RUN_CHARACTERS", 90_000)
+    monkeypatch.setattr("counter.crdt.retries.keylog.BUCKETS", 16)
     keys = 40_000
     rng = random.Random(1)
     sender = new_store()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.crdt.idempotency import Key
+from counter.crdt.retries.idempotency import Key
 from counter.model.names import DAY_S
 from counter.store.operations import Action
 from tests.helpers import (

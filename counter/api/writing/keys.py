@@ -8,7 +8,7 @@ Idempotency-Time guards against a node that freezes with a request in its socket
 up and retries elsewhere, and the key has expired by the time the node wakes up. The header lets the
 node see that the request is too old to count.
 
-This module only parses the headers. crdt/idempotency.py explains how retries are recognized.
+This module only parses the headers. crdt/retries/idempotency.py recognizes the retries.
 """
 
 import base64
@@ -17,7 +17,7 @@ import re
 
 from counter.api.params import DECIMAL, parse_integer
 from counter.api.router import Request
-from counter.crdt.idempotency import NO_QUOTA, PUBLIC_QUOTA, Key
+from counter.crdt.retries.idempotency import NO_QUOTA, PUBLIC_QUOTA, Key
 from counter.errors import Invalid, Reason, Rejected
 from counter.model.names import DAY_S
 from counter.model.windows import MAX_AHEAD_S
@@ -37,7 +37,7 @@ Fingerprint = tuple[str, int, str, int]
 
 
 def parse_key(request: Request, write: Write, default_ttl_s: float) -> Key:
-    """Return the idempotency key of a request, and set the `rank` of each entry in its write.
+    """Return the idempotency key of a request, and set the `sort_index` of each of its entries.
 
     The request must have an Idempotency-Key header, and the write at least one entry.
 
@@ -52,8 +52,8 @@ def parse_key(request: Request, write: Write, default_ttl_s: float) -> Key:
 
     # A retry may list the entries in another order, and must still be recognized.
     entries = sorted(write.entries, key=_canonical_order)
-    for rank, entry in enumerate(entries):
-        entry.rank = rank
+    for index, entry in enumerate(entries):
+        entry.sort_index = index
     fingerprints = [_fingerprint(entry) for entry in entries]
 
     first_name = entries[0].name

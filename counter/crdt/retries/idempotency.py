@@ -7,7 +7,7 @@ replication:
     1. A adds 5 to its shard and writes a record. The response to the client is lost.
     2. The client retries at B, which has no record yet. B also adds 5 and writes a record.
     3. Some node receives both records. The record with the higher write id wins, say B's.
-    4. That node writes an *undo*, which subtracts 5 from A's shard; see resets.py.
+    4. That node writes an *undo*, which subtracts 5 from A's shard; see crdt/resets.py.
 
 A record refers to shards by number and contains no counter names. It can therefore outlive a
 deleted counter without preserving the counter's name.
@@ -18,7 +18,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from counter.crdt.keylog import KeyLog, digest_of, slot_for
+from counter.crdt.retries.keylog import KeyLog, digest_of, slot_for
 from counter.crdt.slots import Shard, Slot
 from counter.crdt.table import Row, Rows, Table, Vector, WriteId
 from counter.crdt.tally import adjust_tally
@@ -58,31 +58,31 @@ class Addition:
         window: The window that was incremented.
         seq: The sequence number of the increment.
         amount: The amount that was added.
-        rank: The number of the request's entry, which is the same in every retry.
+        sort_index: Identifies the request's entry, and is the same in every retry.
     """
 
     start: int
     window: int
     seq: int
     amount: int
-    rank: int
+    sort_index: int
 
     def encode(self) -> str:
         """Return the addition as it appears in an idempotency record."""
-        return f"{self.start},{self.window},{self.seq},{self.amount},{self.rank}"
+        return f"{self.start},{self.window},{self.seq},{self.amount},{self.sort_index}"
 
     @classmethod
     def decode(cls, text: str) -> "Addition":
         """Parse the result of encode()."""
-        start, window, seq, amount, rank = map(int, text.split(","))
-        return cls(start, window, seq, amount, rank)
+        start, window, seq, amount, sort_index = map(int, text.split(","))
+        return cls(start, window, seq, amount, sort_index)
 
 
 @dataclass(slots=True)
 class IdempotencyRecord:
     """The record of a keyed write. Its row holds it as text:
 
-    request          quota  created_at      ttl_s  additions, each as start,window,seq,amount,rank
+    request          quota  created_at      ttl_s  additions (see Addition.encode)
     vT3x9Qa1Lm07cRzE -      1798761540.250  3600   7,20818,41,5,0 9,20818,42,1,1
     """
 
@@ -132,8 +132,8 @@ class IdempotencyRecord:
             return []
 
         # Either node may have skipped some entries of a batch, which then counted only once.
-        repeated_ranks = {addition.rank for addition in other.list_additions()}
-        return [addition for addition in self.list_additions() if addition.rank in repeated_ranks]
+        repeated = {addition.sort_index for addition in other.list_additions()}
+        return [addition for addition in self.list_additions() if addition.sort_index in repeated]
 
 
 class IdempotencyRecords:

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from operator import attrgetter
 
-from counter.crdt.packing import PACK_CHARACTERS, MergedRuns, PackedRows, Run
+from counter.crdt.retries.packing import PACK_CHARACTERS, MergedRuns, PackedRows, Run
 from counter.crdt.table import Row, Rows, Vector
 
 REPLICA_ID_LENGTH = 18
@@ -229,7 +229,7 @@ def slot_for(digest: str, replica: str) -> str:
 
 
 def digest_of(row: Row) -> str:
-    """Return the digest of the key that a record is for; see KeySlot in slots.py."""
+    """Return the digest of the key that a record is for; see KeySlot in crdt/slots.py."""
     return str(row.slot)[:-REPLICA_ID_LENGTH]
 
 
