@@ -53,11 +53,12 @@ class Node:
     def status(self) -> int | str:
         """Return the node's count, or "down" or "joining" if it has no count to report."""
         try:
-            body = requests.get(f"{self.url}/count", timeout=10).json()
+            response = requests.get(f"{self.url}/count", timeout=10)
         except requests.ConnectionError:
             return "down"
 
-        if body.get("joining"):
+        body = response.json()
+        if not response.ok or body.get("joining"):
             return "joining"
         return body["count"]
 
