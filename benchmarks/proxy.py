@@ -9,7 +9,6 @@ two minutes, which is twice the TTL of the proxy's keys. Needs nginx.
 import argparse
 import contextlib
 import http.client
-import os
 import secrets
 import signal
 import socket
@@ -109,7 +108,6 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=300)
     parser.add_argument("--rate", type=float, default=1200, help="requests per second")
     options = parser.parse_args()
-    os.umask(0o077)  # nodes reject credentials that others can read
     port, *node_ports = free_ports(4)
     with (
         tempfile.TemporaryDirectory() as folder,

@@ -3,7 +3,7 @@
     pip install -e '.[benchmarks]' ./client
     python benchmarks/soak.py --minutes 70
 
-Three nodes with default options and data files serve the documented recipes while they are
+Three nodes with default options and data files count views, usage and limits while they are
 killed and restarted. The output folder receives samples.csv as the run progresses, the logs,
 and finally soak.png. A call or restart that fails is logged in client.log, and the run goes on.
 The exit status is 1 if a count is wrong, memory or replicas grow, or anything failed.
@@ -58,7 +58,7 @@ class CapacityRejections(logging.Handler):
 
 
 class Workload:
-    """Client traffic modeled on the documented recipes, each doing a second's work per call."""
+    """Client traffic of several kinds, each doing a second's work per call."""
 
     def __init__(self, nodes: list[Server], orders_per_second: int) -> None:
         # A crash may lose the latest writes with acks=1 by design, so they take this lock, and

@@ -5,7 +5,7 @@
     start 3    --keep @1d=30       The node keeps 30 days, and logs what will be deleted.
 
 A node also adopts the rules of its peers if they keep more. That covers a new machine, and a node
-without a data file. Only a rule on the command line, for the same prefix and width, replaces a rule
+without a data file. Only a rule on the command line, for the same prefix and width, shortens a rule
 that a node has remembered or adopted.
 """
 
@@ -94,9 +94,11 @@ class RuleKeeper:
             )
 
     def _infer_rules(self, saved_at: float) -> Policy:
-        """Return rules that keep everything of each width that has outlived its default retention.
+        """Return safe rules for a data file of version 4.0, which did not save its rules.
 
-        Such windows show that the node of version 4.0 had a --keep rule, though not which one.
+        If the file has daily windows that the default would have deleted, then its node had a
+        --keep rule for @1d. That rule's number is unknown, so all daily windows are kept. The same
+        goes for each other width.
         """
         calendar = self._store.calendar
         rules = set()

@@ -30,9 +30,7 @@ def expiry_of(row):
 @pytest.mark.parametrize("seed", range(10))
 def test_log_agrees_with_a_list(seed, monkeypatch):
     monkeypatch.setattr("counter.crdt.retries.keylog.PACK_CHARACTERS", 20)
-    monkeypatch.setattr(
-        "counter.crdt.retries.keylog.BUCKETS", 2
-    )  # so that keys collide in the index
+    monkeypatch.setattr("counter.crdt.retries.keylog.BUCKETS", 2)  # so that keys collide
     monkeypatch.setattr("counter.crdt.retries.keylog.FINGERPRINTS", 8)
     rng = random.Random(seed)
     log = KeyLog(expiry_of)
