@@ -289,6 +289,43 @@ def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, mon
         assert "skipped: 1" in load("a,5", "b,5", options=["--add", "--skip-rejected"]).stdout
         run("delete", "other")
         wait_until(lambda: load("b,5", options=["--dry-run"]).status == 0)
-        status, _, errors = load("a,5", "b,5", options=["--add"])
-    assert status == 0
-    assert "use --set" in errors
+        status, output, errors = load("a,5", "b,5", options=["--add"])
+        assert status == 1
+        assert output == "rows imported: 0\nrows that an earlier run added or skipped: 2\n"
+        assert "use --set" in errors
+        assert "a file with only those rows" in errors
+
+        load("b,5", options=["--add"])
+        assert run("ls").stdout == "a\t6\nb\t5\n"
+
+
+def test_batch_that_was_skipped_entirely_is_added_by_the_next_run(run, load, monkeypatch):
+    with run_node("--max-counters", "2") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        run("incr", "other")
+        assert "skipped: 2" in load("a,5", "b,5", options=["--skip-rejected"]).stdout
+        run("delete", "other")
+        assert load("a,5", "b,5", options=["--add"]) == (0, "rows imported: 2\n", "")
+        assert run("ls").stdout == "a\t5\nb\t5\n"
+
+
+def test_import_with_a_token_adds_nothing_twice_after_skipping(run, load, tmp_path, monkeypatch):
+    tokens = write_private(tmp_path / "tokens", "write admin")
+    with run_node("--max-counters", "2", "--token-file", tokens) as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        monkeypatch.setenv("COUNTER_TOKEN", "admin")
+        load("b/x,1", "other,1")
+        load("a/x,5", "b/x,5", options=["--add", "--skip-rejected"])
+        run("delete", "other")
+        load("a/x,5", "b/x,5", options=["--add"])
+        assert run("get", "b/x").stdout == "6\n"
+
+
+def test_skipped_rows_are_named_with_advice_on_loading_them(load):
+    errors = load("named/a,1", "named/b@1d,11/12/2026,3", options=["--skip-rejected"]).stderr
+    assert "named/b@1d,11/12/2026: " in errors
+    assert "a file with only those rows" in errors
+
+
+def test_fraction_is_explained(load):
+    assert "the count must be an integer, not '1.5'" in load("fraction,1.5").stderr
