@@ -299,7 +299,7 @@ def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, mon
         assert run("ls").stdout == "a\t6\nb\t5\n"
 
 
-def test_batch_that_was_skipped_entirely_is_added_by_the_next_run(run, load, monkeypatch):
+def test_file_that_was_skipped_entirely_is_added_by_the_next_run(run, load, monkeypatch):
     with run_node("--max-counters", "2") as url:
         monkeypatch.setenv("COUNTER_SERVERS", url)
         run("incr", "other")
@@ -319,6 +319,52 @@ def test_import_with_a_token_adds_nothing_twice_after_skipping(run, load, tmp_pa
         run("delete", "other")
         load("a/x,5", "b/x,5", options=["--add"])
         assert run("get", "b/x").stdout == "6\n"
+
+
+def test_repeated_import_leaves_out_a_batch_that_it_had_skipped(run, load, monkeypatch):
+    full_batch = [f"a/{number},1" for number in range(1000)]
+    with run_node("--max-counters", "1001") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        load(*full_batch, "other,1")
+        assert "skipped: 1" in load(*full_batch, "b,5", options=["--add", "--skip-rejected"]).stdout
+        run("delete", "other")
+        load("b,5")
+
+        load(*full_batch, "b,5", options=["--add"])
+        assert run("get", "b").stdout == "5\n"
+
+
+@pytest.mark.parametrize("other_rows", [1, 1000], ids=["in one batch", "in a batch of its own"])
+def test_import_adds_nothing_twice_after_keep_is_raised(
+    run, load, tmp_path, monkeypatch, other_rows
+):
+    tokens = write_private(tmp_path / "tokens", "write admin")
+    monkeypatch.setenv("COUNTER_TOKEN", "admin")
+    node_options = ["--token-file", tokens, "--data", tmp_path / "counts.db"]
+    old_row = f"a/x@1d,{day(500)},5"
+    lines = [f"b/{number},1" for number in range(other_rows)] + [old_row]
+
+    with run_node(*node_options) as url, Counters(url, token="admin") as counters:
+        assert "skipped: 1" in load(*lines, options=["--skip-rejected", "--servers", url]).stdout
+        counters.increment("saved", durable=True)
+
+    with run_node(*node_options, "--keep", "@1d=600") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        wait_until(lambda: load(old_row).status == 0)
+        load(*lines, options=["--add"])
+        assert run("get", "a/x@1d", "--at", day(500)).stdout == "5\n"
+        assert run("get", "b/0").stdout == "1\n"
+
+
+def test_row_that_an_earlier_run_added_is_not_reported_as_skipped(run, load, monkeypatch):
+    with run_node("--max-counters", "2") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        load("a,5", "b,5")
+        run("delete", "b")
+        run("incr", "other")
+        _, output, errors = load("a,5", "b,5", options=["--add", "--skip-rejected"])
+    assert output == "rows imported: 0\nrows that an earlier run added or skipped: 2\n"
+    assert "b,: " not in errors
 
 
 def test_skipped_rows_are_named_with_advice_on_loading_them(load):
