@@ -279,9 +279,10 @@ class Meter:
                     break
             except NotCounted as error:
                 log.warning("cannot mark the threshold %d as reported: %s", threshold, error)
+                # The customer's next event retries the highest threshold. It would never get as
+                # far as a lower one, which this call therefore reports even without a claim.
                 if threshold == max(reached):
-                    return []  # The customer's next event tries again.
-                # Later calls will stop at a higher threshold, so this call must report this one.
+                    return []
             crossed.append(threshold)
         return sorted(crossed)
 

@@ -17,7 +17,7 @@ from counter.crdt.table import Vector
 
 
 class DeletionTracker:
-    """Knows whether a counter has been deleted since the last vacuum. Not thread-safe.
+    """Knows whether a counter may have been deleted since the last vacuum. Not thread-safe.
 
     Args:
         purged: The file's purged vector; see crdt/table.py.
@@ -42,7 +42,7 @@ class DeletionTracker:
         if purged != self._purged:
             self._purged = purged
             self._have_tombstones_been_purged = True
-        if any(self._names_vanished_counter(slot) for slot in dropped):
+        if any(self._belongs_to_vanished_counter(slot) for slot in dropped):
             self._has_name_vanished = True
 
     def record_vacuum(self) -> None:
@@ -50,6 +50,6 @@ class DeletionTracker:
         self._have_tombstones_been_purged = False
         self._has_name_vanished = False
 
-    def _names_vanished_counter(self, slot: Slot) -> bool:
+    def _belongs_to_vanished_counter(self, slot: Slot) -> bool:
         shard = slot.shard if isinstance(slot, Baseline | Undo) else slot
         return isinstance(shard, AnyShard) and not self._has_counter(shard.counter)
