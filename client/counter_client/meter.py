@@ -279,8 +279,8 @@ class Meter:
                     break
             except NotCounted as error:
                 log.warning("cannot mark the threshold %d as reported: %s", threshold, error)
-                # The customer's next event retries the highest threshold. It would never get as
-                # far as a lower one, which this call therefore reports even without a claim.
+                # If the highest claim fails, the customer's next event starts over. If a lower one
+                # fails, no later call will get this far, so the threshold is reported unclaimed.
                 if threshold == max(reached):
                     return []
             crossed.append(threshold)

@@ -299,11 +299,13 @@ def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, mon
         assert run("ls").stdout == "a\t6\nb\t5\n"
 
 
-def test_file_that_was_skipped_entirely_is_added_by_the_next_run(run, load, monkeypatch):
+def test_file_that_is_rejected_entirely_fails_and_can_be_added_later(run, load, monkeypatch):
     with run_node("--max-counters", "2") as url:
         monkeypatch.setenv("COUNTER_SERVERS", url)
         run("incr", "other")
-        assert "skipped: 2" in load("a,5", "b,5", options=["--skip-rejected"]).stdout
+        status, _, errors = load("a,5", "b,5", options=["--skip-rejected"])
+        assert status == 1
+        assert "nothing was imported" in errors
         run("delete", "other")
         assert load("a,5", "b,5", options=["--add"]) == (0, "rows imported: 2\n", "")
         assert run("ls").stdout == "a\t5\nb\t5\n"
@@ -371,6 +373,12 @@ def test_skipped_rows_are_named_with_advice_on_loading_them(load):
     errors = load("named/a,1", "named/b@1d,11/12/2026,3", options=["--skip-rejected"]).stderr
     assert "named/b@1d,11/12/2026: " in errors
     assert "a file with only those rows" in errors
+
+
+def test_dry_run_names_the_rows_that_it_would_skip(load):
+    result = load("dry/a,1", "dry/b@1d,2001-01-01,1", options=["--skip-rejected", "--dry-run"])
+    assert result.stdout == "rows to import: 1\n"
+    assert "dry/b@1d,2001-01-01: " in result.stderr
 
 
 def test_fraction_is_explained(load):
