@@ -99,7 +99,7 @@ INVALID_OPTIONS = """
 --peers localhost             expected HOST:PORT
 --peers localhost:1,::1:2     cannot use '::1:2': expected HOST:PORT or [IPV6]:PORT
 --advertise localhost:99999   with a port from 1 to 65535
---keep 30                     as in @1d=30
+--keep 30                     as in @1d=800
 --keep @1d=0                  N is 1 to
 --keep @1x=30                 1d
 --time-zone Mars/Olympus      such as Europe/Berlin
