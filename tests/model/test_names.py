@@ -37,8 +37,3 @@ def test_a_width_has_one_canonical_spelling(text, counter):
 
 def test_a_name_without_a_width_is_plain():
     assert parse_name("visits").width is width_of("visits") is PLAIN
-
-
-def test_a_name_with_a_retention_is_told_of_the_option():
-    with pytest.raises(Invalid, match=r"--keep \[PREFIX\]@1d=N"):
-        parse_name("views@1d:400")

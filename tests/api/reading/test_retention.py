@@ -125,5 +125,5 @@ def test_last_all_begins_after_the_deleted_windows(expired_data, start_node):
 
 
 @pytest.mark.parametrize("path", ["/count/views@1d:400", "/sum?prefix=views@1d:400"])
-def test_a_name_with_a_retention_is_told_about_the_option(node, path):
-    assert "--keep [PREFIX]@1d=N" in node.get(path).json()["detail"]
+def test_a_malformed_suffix_is_refused(node, path):
+    assert "@ is reserved" in node.get(path).json()["detail"]
