@@ -14,8 +14,8 @@ from itertools import chain
 from counter.crdt.slots import KeySlot
 from counter.crdt.table import Row, Rows
 
-# Records are packed once their values are this long together, which takes about a hundred. Larger
-# pages would compress better, but looking up a retried key would take longer.
+# A page is compressed at this size, which is about 100 records. Larger pages would compress better,
+# but looking up a retried key would take longer.
 PACK_CHARACTERS = 6000
 PAGES_PER_RUN = 150
 RUN_CHARACTERS = PAGES_PER_RUN * PACK_CHARACTERS  # split_rows() sorts this much at a time.
