@@ -3,7 +3,7 @@
 import pytest
 
 from counter.errors import Invalid
-from counter.model.names import PLAIN, parse_name, width_of
+from counter.model.names import PLAIN, parse_name, suffix_of
 
 VALID = ["visits", "...", ".hidden/.git", "a b", 'quote"and\\backslash', "ü" * 128]
 VALID += ["blog/über-uns", "\N{MAN}\N{ZERO WIDTH JOINER}\N{WOMAN}", "/", "/a", "a/", "a//b"]
@@ -32,8 +32,8 @@ def test_an_invalid_name_is_rejected(text):
 def test_a_width_has_one_canonical_spelling(text, counter):
     name = parse_name(text)
     assert (name.text, name.counter) == (text, counter)
-    assert width_of(counter) == name.width
+    assert suffix_of(counter) == name.suffix
 
 
 def test_a_name_without_a_width_is_plain():
-    assert parse_name("visits").width is width_of("visits") is PLAIN
+    assert parse_name("visits").width is suffix_of("visits").width is PLAIN
