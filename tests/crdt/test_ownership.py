@@ -13,8 +13,8 @@ def new_node():
 
 
 def leave(store, successor_id):
-    store.handoff.close(None)
-    store.handoff.close(successor_id)
+    store.close(None)
+    store.close(successor_id)
 
 
 def test_a_successor_continues_the_replica_of_a_node_that_left():
@@ -43,7 +43,7 @@ def test_a_node_with_a_replica_passes_a_spare_on_once():
     send(leaving, busy)
     replicas = []
     for joiner_id, joiner in new_node(), new_node():
-        busy.handoff.offer_spare(joiner_id)
+        busy.offer_spare(joiner_id)
         send(busy, joiner)
         replicas.append(add(joiner, "a").id.replica)
     assert replicas[0] == replica != replicas[1]
@@ -54,5 +54,5 @@ def test_a_node_keeps_its_only_spare_for_its_own_first_write():
     replica = add(leaving, "a").id.replica
     leave(leaving, idle_id)
     send(leaving, idle)
-    idle.handoff.offer_spare(new_id())
+    idle.offer_spare(new_id())
     assert add(idle, "a").id.replica == replica
