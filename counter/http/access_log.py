@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from counter.errors import Rejected
 from counter.http.exchange import HttpRequest, Response
-from counter.http.handler import PEER_PREFIX, RequestHandler
+from counter.http.listener import App
 
 log = logging.getLogger("counter.requests")
 log.setLevel(logging.INFO)  # --access-log works with any --log-level.
@@ -21,24 +21,11 @@ log.setLevel(logging.INFO)  # --access-log works with any --log-level.
 SAFE_IN_PATH = "/%@:,()+"
 
 
-class LoggingRequestHandler(RequestHandler):
-    """A RequestHandler that logs requests. A peer's request is logged only if it is refused."""
+def call_and_log(handle: App, request: HttpRequest, client_host: str) -> Response:
+    """Return handle(request), and log the request. A peer's is logged only if it is refused."""
+    began_at = time.perf_counter()
 
-    def _dispatch(self, request: HttpRequest) -> Response:
-        began_at = time.perf_counter()
-        try:
-            response = super()._dispatch(request)
-        except Rejected as rejected:
-            self._log_request(request, rejected.reason.status, began_at)
-            raise
-
-        if not request.target.startswith(PEER_PREFIX):
-            self._log_request(request, response.status, began_at)
-        return response
-
-    def _log_request(self, request: HttpRequest, status: int, began_at: float) -> None:
-        duration_ms = 1000 * (time.perf_counter() - began_at)
-        client_host = self.client_address[0]
+    def log_request(status: int) -> None:
         path, _, _ = request.target.partition("?")
         log.info(
             "request: client=%s method=%s path=%s status=%d ms=%.1f",
@@ -46,5 +33,15 @@ class LoggingRequestHandler(RequestHandler):
             request.method,
             quote(path, safe=SAFE_IN_PATH, encoding="latin-1"),
             status,
-            duration_ms,
+            1000 * (time.perf_counter() - began_at),
         )
+
+    try:
+        response = handle(request)
+    except Rejected as rejected:
+        log_request(rejected.reason.status)
+        raise
+
+    if not request.is_internal:
+        log_request(response.status)
+    return response

@@ -1,1 +1,11 @@
-"""The counters of one node, behind one lock. Start with store.py."""
+"""The counters of one node, behind one lock.
+
+store.py        Applying a write, reading a count, and merging a peer's rows. Start here.
+operations.py   The records that describe a write.
+state.py        What the lock guards: the table and its indexes.
+limits.py       The reasons to reject a write.
+capacity.py     The limits on counters and windows.
+key_limits.py   The limits on idempotency keys.
+snapshots.py    Copying counters for reports.
+garbage.py      Removing the rows that no longer count.
+"""
