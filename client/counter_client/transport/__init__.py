@@ -2,7 +2,6 @@
 
 failover.py    Tries one node after another until a request succeeds.
 node.py        Makes one attempt at one node, and tracks the node's health.
-pool.py        Keeps the connections to one node open between requests.
 messages.py    Requests, responses and idempotency keys.
 diagnosis.py   Decides whether a failed request was counted.
 clock.py       Estimates the cluster's time.

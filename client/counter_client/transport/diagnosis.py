@@ -15,7 +15,7 @@ NODE_CONTENT_TYPES = ("application/", "text/csv", "text/event-stream")
 def check_response(request: Request, response: Response) -> None:
     """Raise a `CounterError` unless the response reports success."""
     if is_from_node(response):
-        status = response.http.status
+        status = response.status
         if status == HTTPStatus.OK:
             if response.fields.get("joining"):
                 raise Unreachable("still joining the cluster")
@@ -26,7 +26,7 @@ def check_response(request: Request, response: Response) -> None:
             return
 
     error = create_error(response)
-    error.status = response.http.status
+    error.status = response.status
     error.type = response.fields.get("type", "")
     error.detail = describe_problem(response)
     error.node_time = response.fields.get("time")
@@ -36,7 +36,7 @@ def check_response(request: Request, response: Response) -> None:
 
 def create_error(response: Response) -> CounterError:
     """Return an exception of the right class for an unsuccessful response."""
-    status = response.http.status
+    status = response.status
     problem_type = response.fields.get("type")
     detail = describe_problem(response)
 
@@ -75,18 +75,17 @@ def create_out_of_bounds(response: Response) -> OutOfBounds:
 
 def is_from_node(response: Response) -> bool:
     """Return whether a response was written by a node rather than by a proxy."""
-    content_type = response.http.headers.get("Content-Type", "")
-    return content_type.startswith(NODE_CONTENT_TYPES)
+    return response.content_type.startswith(NODE_CONTENT_TYPES)
 
 
 def describe_problem(response: Response) -> str:
     """Return the node's explanation, or else a status line such as "502 Bad Gateway"."""
-    return response.fields.get("detail") or f"{response.http.status} {response.http.reason}"
+    return response.fields.get("detail") or f"{response.status} {response.reason}"
 
 
 def parse_retry_after(response: Response) -> float:
     """Return how many seconds the Retry-After header asks the client to wait."""
-    value = response.http.headers.get("Retry-After", "")
+    value = response.headers.get("Retry-After", "")
     if value.isdecimal():
         return float(value)
     return 0.0  # The header is missing, or a proxy has sent a date, which the client ignores.

@@ -1,9 +1,8 @@
 """The requests that the client sends, and the responses that it receives."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from http.client import HTTPResponse
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -97,16 +96,24 @@ class Response:
     """An HTTP response from a node, or from a proxy in front of the node.
 
     Attributes:
-        http: The status and the headers. An event stream is also read from here.
+        reason: The text in the status line, such as "Bad Gateway".
         body: The whole body, which is empty for an event stream.
         fields: The decoded JSON body, which is empty if the body is not JSON.
+        lines: The lines of an event stream, as they arrive.
     """
 
-    http: HTTPResponse
-    body: bytes
-    fields: Mapping[str, Any]
+    status: int
+    reason: str | None
+    headers: Mapping[str, str]
+    body: bytes = b""
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    lines: Iterable[bytes] = ()
+
+    @property
+    def content_type(self) -> str:
+        return self.headers.get("Content-Type", "")
 
     @property
     def is_replay(self) -> bool:
         """Whether an earlier request with the same idempotency key had already been counted."""
-        return "Idempotent-Replayed" in self.http.headers
+        return "Idempotent-Replayed" in self.headers

@@ -1,11 +1,14 @@
 """The connections to one node, and the node's health."""
 
+import socket
+import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from counter_client import (
     MayHaveCounted,
+    Refused,
     Unreachable,
 )
 from counter_client.testing import run_node
@@ -18,6 +21,7 @@ from scripted_node import (
     response,
 )
 
+from tests.certificates import make_authority, make_certificate
 from tests.helpers import wait_until
 
 
@@ -97,6 +101,70 @@ def test_failed_tls_handshake_has_not_counted(shared_node):
     node = Node(url, Settings(url, token=None, ca_file=None, cert=None))
     with pytest.raises(Unreachable):
         node.send(Request("POST", "/increment"), timeout=20)
+
+
+def test_tls_handshake_that_hangs_has_not_counted(connect, one_round):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        counters = connect(f"https://127.0.0.1:{listener.getsockname()[1]}", timeout=0.2)
+        with pytest.raises(Unreachable, match="timed out"):
+            counters.increment()
+
+
+@pytest.fixture
+def connect_over_tls(tmp_path, connect, one_round):
+    """A factory for a client whose server calls `respond(connection)` once, and hangs up."""
+    make_authority(tmp_path)
+    make_certificate(tmp_path, "node")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "node.crt", tmp_path / "node.key")
+
+    def serve(respond):
+        plain_connection, _ = listener.accept()
+        plain_connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+        with context.wrap_socket(plain_connection, server_side=True) as connection:
+            connection.recv(4096)
+            respond(connection)
+
+    def connect_over_tls(respond):
+        threads.submit(serve, respond)
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}"
+        return connect(url, ca_file=str(tmp_path / "ca.crt"))
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
+        listener.settimeout(60)
+        yield connect_over_tls
+
+
+def test_tls_error_after_the_handshake_may_have_counted(connect_over_tls):
+    def respond_without_encryption(connection):
+        socket.socket.sendall(connection, COUNTED)
+
+    with pytest.raises(MayHaveCounted, match="SSL"):
+        connect_over_tls(respond_without_encryption).increment()
+
+
+def test_refusal_is_read_although_a_tls_server_hangs_up_during_the_body(connect_over_tls):
+    counters = connect_over_tls(lambda connection: connection.sendall(response(413)))
+    with pytest.raises(Refused):
+        counters.add_member("users@1d:unique", "x" * 20_000_000)
+
+
+def test_close_disconnects_while_the_caller_holds_an_error(scripted_node, connect):
+    node = scripted_node(response(400))
+    counters = connect(node)
+    with pytest.raises(Refused) as _caught:
+        counters.increment()
+    counters.close()
+    wait_until(lambda: node.connections_open == 0)
+
+
+def test_closing_a_watch_disconnects(scripted_node, connect):
+    head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
+    node = scripted_node(COUNTED, head + b'data: {"count": 8}\n\n')
+    values = connect(node).watch()
+    assert [next(values), next(values)] == [7, 8]
+    values.close()
+    wait_until(lambda: node.connections_open == 0)
 
 
 def test_full_key_table_is_a_passing_condition(connect, caplog):
