@@ -43,7 +43,7 @@ def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(scripted_node
     node = Node(url, Settings(url, token=None, ca_file=None, cert=None))
     with pytest.raises(MayHaveCounted):
         node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
-    assert not node.is_avoided()
+    assert not node.has_failed_recently()
 
 
 def test_closed_connection_is_replaced_silently(scripted_node, connect, caplog):
