@@ -1,5 +1,6 @@
 """The connections to one node, and the node's health."""
 
+import gc
 import socket
 import ssl
 import threading
@@ -17,6 +18,7 @@ from counter_client.settings import Settings
 from counter_client.testing import run_node
 from scripted_node import (
     COUNTED,
+    DEAD_NODE,
     HANG,
     response,
 )
@@ -158,10 +160,13 @@ def test_close_disconnects_while_the_caller_holds_an_error(scripted_node, connec
     wait_until(lambda: node.connections_open == 0)
 
 
-def test_closing_a_watch_disconnects(scripted_node, connect):
+def test_closing_a_watch_disconnects(scripted_node, connect, request):
+    """After a failover, tracebacks refer to the stream until the next garbage collection."""
+    gc.disable()
+    request.addfinalizer(gc.enable)
     head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
     node = scripted_node(COUNTED, head + b'data: {"count": 8}\n\n')
-    values = connect(node).watch()
+    values = connect(DEAD_NODE, node).watch()
     assert [next(values), next(values)] == [7, 8]
     values.close()
     wait_until(lambda: node.connections_open == 0)
