@@ -8,6 +8,7 @@ from typing import Protocol
 
 from counter.cluster.membership import Peer
 from counter.cluster.protocol import Member, Message
+from counter.store.operations import Result, Write
 
 
 class Membership(Protocol):
@@ -26,7 +27,7 @@ class Replication(Protocol):
 
     failed_syncs: int
 
-    def push_soon(self) -> None: ...
+    def commit(self, write: Write, *, now: float) -> Result: ...
     def sync_with(self, peers: Iterable[Peer]) -> None: ...
     def is_syncing_with(self, peer: Peer) -> bool: ...
     def handle_sync(self, request: Message) -> Message: ...
