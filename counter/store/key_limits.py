@@ -39,15 +39,16 @@ def should_remember(state: State, key: Key) -> bool:
     if key.quota != PUBLIC_QUOTA:
         return True
     share = PUBLIC_FRACTION_FOR_KEYS * state.config.max_idempotency_keys
-    is_within_share = state.records.size_by_quota[PUBLIC_QUOTA] < share
+    is_within_share = state.records.log.size_by_quota[PUBLIC_QUOTA] < share
     return is_within_share and not _is_quota_full(state, PUBLIC_QUOTA)
 
 
 def usage_ratio(state: State) -> float:
     """Return how close the node is to rejecting any caller's keys, which it does at 1."""
-    quotas = state.records.size_by_quota
-    largest = max((size for quota, size in quotas.items() if quota != PUBLIC_QUOTA), default=0)
-    return (state.records.size + largest) / state.config.max_idempotency_keys
+    sizes = state.records.log.size_by_quota
+    limited = sizes.keys() - {NO_QUOTA, PUBLIC_QUOTA}
+    largest = max((sizes[quota] for quota in limited), default=0)
+    return (state.records.log.size + largest) / state.config.max_idempotency_keys
 
 
 def _check_key_age(state: State, key: Key, now: float) -> None:
@@ -71,16 +72,16 @@ def _is_quota_full(state: State, quota: str) -> bool:
 
     With a capacity of 100, one tenant can thus store 50 keys, and a second tenant 25.
     """
-    unused = state.config.max_idempotency_keys - state.records.size
+    unused = state.config.max_idempotency_keys - state.records.log.size
     if quota == NO_QUOTA:
         return unused <= 0
-    return state.records.size_by_quota[quota] >= unused
+    return state.records.log.size_by_quota[quota] >= unused
 
 
 def _keys_full(state: State) -> Rejected:
     option = "--max-idempotency-keys"
     limit = state.config.max_idempotency_keys
-    if state.records.size < limit:
+    if state.records.log.size < limit:
         detail = (
             f"raise {option}, which is {limit}: keys with a long TTL,"
             " or from a token with a prefix, may fill only half of it"
