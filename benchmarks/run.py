@@ -4,7 +4,7 @@
     pip install -e '.[test,benchmarks]'
     python benchmarks/run.py
 
-Takes about eight minutes, and needs Linux. Servers and load generators share this machine, so keep
+Takes about twelve minutes, and needs Linux. Servers and load generators share this machine, so keep
 it otherwise idle. Each table replaces the one that has the same title in its first cell.
 """
 
@@ -24,6 +24,7 @@ import clients
 import clusters
 import memory
 import reports
+import scaling
 import servers
 from loads import BATCH_SIZE, NAMES, Result, Table
 from matplotlib.figure import Figure
@@ -52,6 +53,8 @@ def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
         "Idempotency key": partial(servers.deduplication, rounds),
         WAITING: partial(servers.waiting_writes, rounds),
         QUIET: servers.quiet_cluster,
+        "Nodes": scaling.cluster_sizes,
+        f"Start with {scaling.KEYS:,} keys": scaling.start_up,
         REPORTS: partial(reports.measure, rounds),
         "Bytes per window": memory.measure_windows,
         "Other memory": memory.measure_others,

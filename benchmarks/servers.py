@@ -114,10 +114,11 @@ def quiet_cluster() -> Table:
     with run_cluster(3) as nodes:
         with closing(connect(nodes[0])) as writer, closing(connect(nodes[1])) as reader:
             for _ in range(LAG_SAMPLES):
-                time.sleep(0.02)
-                increment_id = request_json(writer, "POST", "/increment")["id"]
+                time.sleep(0.1)  # Pushes would be paced if the increments came any faster.
+                count = request_json(writer, "POST", "/increment")["count"]
                 started_at = time.perf_counter()
-                request_json(reader, "GET", f"/count?after={increment_id}")
+                while request_json(reader, "GET", "/count")["count"] != count:
+                    time.sleep(0.0005)
                 lags_ms.append((time.perf_counter() - started_at) * 1000)
         before = nodes[0].cpu_seconds()
         time.sleep(IDLE_S)
