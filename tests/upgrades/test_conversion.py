@@ -11,8 +11,9 @@ import pytest
 
 from counter.disk import database
 from counter.disk.backups import back_up
-from tests.disk.files import dump, full_disk, is_durable, load, open_file, read_folder
-from tests.helpers import PROGRAM, add, count
+from counter.errors import DataFileError
+from tests.disk.files import dump, full_disk, load, read_folder
+from tests.helpers import PROGRAM
 
 KILL_WHILE_CONVERTING = """
 import os, sys
@@ -64,16 +65,30 @@ def test_a_kill_leaves_the_old_file_and_the_next_start_tidies_up(old, expected):
     assert read_folder(old.parent).keys() == {"data", "data-lock"}
 
 
-def test_on_a_full_disk_the_node_counts_and_converts_later(old, monkeypatch):
-    monkeypatch.setattr("counter.disk.datafile.RETRY_S", 0)
+def test_without_space_to_convert_the_node_refuses_to_start(old, expected):
+    """If it started, it could save nothing, whereas the old version still can."""
     before = old.read_bytes()
-    with full_disk(len(before)):
-        store, file = open_file(old)
-        assert not is_durable(file, add(store, "visits"))
-    assert old.read_bytes() == before
-    assert is_durable(file, add(store, "visits"))
-    file.close()
-    assert count(load(old), "visits") == 8
+    with full_disk(len(before)), pytest.raises(DataFileError, match="free space"):
+        load(old)
+    assert read_folder(old.parent) == {"data": before, "data-lock": b""}
+    assert dump(load(old)) == expected
+
+
+def test_a_program_that_keeps_reading_the_file_does_not_hang_the_conversion(old, monkeypatch):
+    monkeypatch.setattr("counter.disk.database.BUSY_TIMEOUT_S", 0)
+    with contextlib.closing(sqlite3.connect(old)) as reader:
+        reader.executescript("BEGIN; SELECT * FROM rows")
+        with pytest.raises(DataFileError, match="locked"):
+            load(old)
+    assert is_old(old)
+
+
+def test_a_file_of_4_0_is_converted_despite_its_write_ahead_log(old, expected):
+    with database.connect(str(old)) as db:
+        db.execute("PRAGMA journal_mode = WAL")
+    load(old)
+    assert not is_old(old)
+    assert dump(load(old)) == expected
 
 
 def test_a_backup_of_an_old_file_stays_readable_by_the_old_version(old, expected, tmp_path):
