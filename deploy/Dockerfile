@@ -28,6 +28,6 @@ ENTRYPOINT ["env", "--block-signal=TERM", "python", "-m", "counter_server"]
 # The check reads the port and TLS options from PID 1's command line and from the environment. Swarm
 # restarts unhealthy containers, so tolerate five minutes of failed checks: a traffic spike must not
 # restart every node at once. The start period allows for loading a full data file.
-HEALTHCHECK --interval=30s --timeout=10s --start-period=20m --retries=10 CMD xargs -0 sh -c \
+HEALTHCHECK --interval=30s --timeout=10s --start-period=7m --retries=10 CMD xargs -0 sh -c \
     'until [ "$1" = counter_server ]; do shift; done; shift; python -m counter_server check "$@"' \
     sh < /proc/1/cmdline

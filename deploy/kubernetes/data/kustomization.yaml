@@ -26,10 +26,6 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/volumeMounts/-
         value: {name: data, mountPath: /data}
-      # A vacuum or a backup needs memory of the data file's size.
-      - op: replace
-        path: /spec/template/spec/containers/0/resources/limits/memory
-        value: 8Gi
       - op: add
         path: /spec/volumeClaimTemplates
         value:
