@@ -100,7 +100,7 @@ def test_csv_has_a_length_for_clients_without_chunked_encoding(node):
     with connect(node) as connection, connection.makefile("rb") as response:
         connection.sendall(b"GET /counts?format=csv HTTP/1.0\r\n\r\n")
         head, _, body = response.read().partition(b"\r\n\r\n")
-    assert b"Content-Length: %d\r\n" % len(body) in head
+    assert b"Content-Length: %d" % len(body) in head.splitlines()
     assert body.count(b"\n") == 6
 
 
