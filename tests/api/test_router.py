@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.helpers import connect, get_problem
+from tests.helpers import connect, get_problem, wait_until
 
 # Columns: method, request target, expected status, expected part of the error's detail.
 INVALID_REQUESTS = """
@@ -102,8 +102,16 @@ def test_a_bug_in_a_handler_is_logged_and_returns_500(node, monkeypatch):
     monkeypatch.setattr("counter.api.router.log", log)
     monkeypatch.setattr(node.app.store, "count", Mock(side_effect=KeyError))
     assert node.get("/count").status_code == 500
-    log.exception.assert_called_once()
+    log.error.assert_called_once()
     assert node.get("/healthz").ok
+
+
+def test_a_bug_in_an_internal_handler_returns_500_too(monkeypatch, node, start_node):
+    monkeypatch.setattr("counter.api.router.log", Mock())
+    monkeypatch.setattr(node.app.gossip, "handle_heartbeat", Mock(side_effect=KeyError))
+    peer = start_node(peers=[node.address])
+    wait_until(lambda: "log has the details" in peer.get("/readyz").json()["detail"])
+    assert ("/internal/heartbeat", 500) in node.app.monitor.count_responses()
 
 
 @pytest.mark.parametrize("path", ["/count", "/counts?format=csv", "/internal/sync"])
