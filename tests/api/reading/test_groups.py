@@ -119,8 +119,11 @@ def test_random_queries_agree_with_sql(clock, start_with_tokens, queries):
         expected = sorted(groups)
 
         query, headers = {"match": "/".join(pattern), "window": "1d", "last": last}, bearer(token)
-        total = node.get("/sum", params=query, headers=headers).json()["total"]
-        assert total == sum(amount for _, amount in expected)
+        response = node.get("/sum", params=query, headers=headers)
+        if response.status_code == 403:
+            assert (token, expected) == ("some", [])
+            continue
+        assert response.json()["total"] == sum(amount for _, amount in expected)
         query["by"] = ",".join(map(str, by))
         assert read_pages(node, query, headers) == expected
         top = node.get("/counts", params=query | {"order": "value", "limit": 2}, headers=headers)
