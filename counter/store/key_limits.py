@@ -53,7 +53,7 @@ def usage_ratio(state: State) -> float:
 
 def _check_key_age(state: State, key: Key, now: float) -> None:
     """Reject a request so old that the record of an earlier attempt may have been dropped."""
-    if not key.sent_at:
+    if key.sent_at is None:
         return
 
     # Records expire by this node's clock or by the cluster's. If this node's clock was ahead

@@ -4,8 +4,9 @@ import uuid
 
 import pytest
 
+from counter.crdt.retries.pages import PAGE_SIZE
 from tests.api.callers import bearer, is_replay
-from tests.helpers import get_problem
+from tests.helpers import count, get_problem, sync
 
 NAME = "usage/acme/tokens"
 TOKENS = """
@@ -115,6 +116,10 @@ def test_retry_with_a_time_never_counts_again(clock, node, client_ahead_s):
     assert node.count() == 1
 
 
+def test_a_time_of_zero_is_too_old(node):
+    assert get_problem(send_with_key(node, "key", first_sent=0)) == (400, "key-too-old")
+
+
 def test_time_may_be_at_most_a_minute_ahead(clock, node):
     response = send_with_key(node, "key", first_sent=clock.now + 61)
     assert get_problem(response) == (400, "time-in-future")
@@ -161,10 +166,33 @@ def test_tenants_cannot_replay_or_block_each_others_keys(shared_node):
         ("bolt", "usage/bolt/tokens"),
         ("shop", "shop.orders"),
         ("blog", "blog.views"),
-        ("admin", "shop.orders"),
+        ("admin", "shop.refunds"),
     ]:
         assert not is_replay(send(shared_node, token, "event-1", name))
         assert is_replay(send(shared_node, token, "event-1", name))
+
+
+@pytest.mark.parametrize("token, name", [("admin", NAME), ("acme", NAME), ("shop", "shop.orders")])
+@pytest.mark.parametrize("is_replicated", [True, False])
+@pytest.mark.parametrize("events", [1, PAGE_SIZE])
+def test_a_retry_counts_once_while_tokens_are_switched_on(
+    node, shared_node, token, name, is_replicated, events
+):
+    for first, second in (node, shared_node), (shared_node, node):
+        keys = [str(uuid.uuid4()) for _ in range(events)]
+        for key in keys:
+            send(first, token, key, name)
+        if is_replicated:
+            sync(first.app.store, second.app.store)
+        assert is_replay(send(second, token, keys[0], name)) == is_replicated
+        sync(first.app.store, second.app.store)
+    assert count(node.app.store, name) == count(shared_node.app.store, name) == 2 * events
+
+
+def test_a_key_from_before_the_tokens_blocks_no_tenant(node, shared_node):
+    send(node, "acme", "event-1", "usage/acme/tokens")
+    sync(node.app.store, shared_node.app.store)
+    assert not is_replay(send(shared_node, "bolt", "event-1", "usage/bolt/tokens"))
 
 
 def test_a_key_cannot_be_reused_for_another_meter(shared_node):
