@@ -1,0 +1,50 @@
+"""One caller's long-running requests leave connections for everyone else."""
+
+import contextlib
+
+import pytest
+
+from tests.api.callers import bearer
+from tests.helpers import Client, connect, wait_until
+
+CONNECTIONS = 20
+UNKNOWN_ID = "01234567-89ab-8def-8000-000000000001"
+
+
+@pytest.fixture
+def node(start_with_tokens, monkeypatch):
+    monkeypatch.setattr("counter_server.REQUESTS_TIMEOUT_S", 0)
+    return start_with_tokens("write owner\nwrite acme acme/", max_connections=CONNECTIONS)
+
+
+@pytest.mark.parametrize("token, share", [("acme", 9), ("owner", 18)])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "GET /watch/acme/calls",
+        f"GET /count/acme/calls?after={UNKNOWN_ID}",
+        f"GET /sum?after={UNKNOWN_ID}",
+        "POST /increment/acme/calls?acks=2",
+    ],
+)
+def test_a_flood_takes_only_the_callers_share(node, line, token, share):
+    def count_refusals():
+        responses = node.app.monitor.count_responses()
+        return sum(total for (_route, status), total in responses.items() if status == 503)
+
+    head = f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\r\n"
+    with contextlib.ExitStack() as connections:
+        for _ in range(CONNECTIONS):
+            connections.enter_context(connect(node)).sendall(head.encode())
+        wait_until(lambda: count_refusals() == CONNECTIONS - share)
+
+        assert node.post("/increment", headers=bearer("owner")).ok
+        if token != "owner":
+            assert node.get("/count?fresh=true", headers=bearer("owner")).ok
+
+
+def test_a_finished_request_frees_its_place_although_its_connection_stays_open(node):
+    with contextlib.ExitStack() as clients:
+        for _ in range(CONNECTIONS):
+            client = clients.enter_context(Client(node.address))
+            assert client.get("/count/acme/calls?fresh=true", headers=bearer("acme")).ok
