@@ -24,7 +24,9 @@ def disks(network):
 @pytest.fixture
 def short_lifetimes(network):
     """Have keys expire after a minute, and keep one past minute. List this before `trio`."""
-    network.config = replace(network.config, idempotency_window=60, keep=["@1m=1"])
+    network.config = replace(
+        network.config, idempotency_window=60, keep=["@1m=1"], confirm_keep=["@1m=1"]
+    )
 
 
 @pytest.fixture

@@ -49,7 +49,7 @@ def data(clock, tmp_path):
 @pytest.fixture
 def expired_data(data):
     """The same file, after a node that keeps 30 days has deleted the old one."""
-    with run_node(data=data, keep=["@1d=30"]) as node:
+    with run_node(data=data, keep=["@1d=30"], confirm_keep=["@1d=30"]) as node:
         wait_until_ready(node)
     return data
 
@@ -62,7 +62,7 @@ def test_a_window_that_is_kept_can_be_read_on_every_route(data, start_node):
 
 
 def test_a_window_beyond_the_retention_is_an_error(data, start_node):
-    node = wait_until_ready(start_node(data=data, keep=["@1d=30"]))
+    node = wait_until_ready(start_node(data=data, keep=["@1d=30"], confirm_keep=["@1d=30"]))
     assert_old_day_is_an_error(node, since="2026-12-16")
     assert node.get("/sum?last=31").json()["total"] == 3
 
