@@ -3,7 +3,7 @@
 import socket
 
 import pytest
-from counter_client import Counters, Unreachable
+from counter_client import Counters, Refused, Unreachable
 from counter_client.testing import run_node
 from scripted_node import GENEROUS_TIMEOUTS
 
@@ -35,7 +35,6 @@ READS = {
     "windows": lambda counters: counters.windows("usage@12mo", last=1)[0][1],
     "top": lambda counters: counters.top("credits")[0][1],
     "sum": lambda counters: counters.sum("credits").total,
-    "rows": lambda counters: next(counters.rows("credits"))[2],
     "bounds": lambda counters: counters.increment("credits", 0, max=10),
     "watch": lambda counters: next(counters.watch("credits")),
 }
@@ -44,6 +43,11 @@ READS = {
 @pytest.mark.parametrize("read", READS)
 def test_read_moves_on_to_a_ready_node(joining_node, ready_node, connect, read):
     assert READS[read](connect(joining_node, ready_node)) == 5
+
+
+def test_export_fails_because_the_joining_node_may_be_counting(joining_node, ready_node, connect):
+    with pytest.raises(Refused, match="have not discovered each other"):
+        connect(joining_node, ready_node).export()
 
 
 def test_read_fails_if_no_node_is_ready(joining_node, connect, one_round):

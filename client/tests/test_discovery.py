@@ -1,0 +1,29 @@
+"""A listed node that is not part of the cluster must not make a complete read look empty."""
+
+import time
+
+import pytest
+from counter_client import Meter, Refused
+
+from tests.helpers import UNREACHABLE
+
+READS = {
+    "invoice": lambda counters: Meter(counters, "tokens").usage(at=time.time()),
+    "export": lambda counters: counters.export("discovery/"),
+    "count": lambda counters: counters.count("discovery/a", fresh=True),
+}
+
+
+@pytest.mark.parametrize("read", READS)
+def test_a_stray_node_is_named(shared_node, shared_cluster, connect, read):
+    for servers in [shared_node, *shared_cluster], [*shared_cluster, shared_node]:
+        with pytest.raises(Refused, match="check --peers") as caught:
+            READS[read](connect(*servers))
+        assert shared_node in str(caught.value)
+
+
+@pytest.mark.parametrize("read", READS)
+def test_a_retired_node_or_a_second_url_is_no_stray(shared_node, connect, read):
+    second_url = shared_node.replace("127.0.0.1", "localhost")
+    counters = connect(UNREACHABLE, shared_node, second_url)
+    assert READS[read](counters) == READS[read](connect(shared_node))
