@@ -1,8 +1,11 @@
 """`Meter` against real nodes of its own."""
 
 import contextlib
+import hashlib
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
+from decimal import Decimal
 from unittest.mock import DEFAULT, Mock
 
 import pytest
@@ -137,9 +140,48 @@ def test_erased_customer_is_not_refunded(meter, record):
     invoiced = meter.usage(at=NOW)
     record(3, 25)
     meter.erase_customer("bolt")
-    assert meter.late_usage(invoiced, at=NOW) == {("acme", "small"): 25}
+    with pytest.raises(ValueError, match=r"no usage is stored for.*bolt"):
+        meter.late_usage(invoiced, at=NOW)
+    assert meter.late_usage(invoiced, at=NOW, erased=["bolt"]) == {("acme", "small"): 25}
+
     record(4, 1, customer="bolt")
-    assert meter.late_usage(invoiced, at=NOW) == {("acme", "small"): 25}
+    with pytest.raises(ValueError, match="erase them again"):
+        meter.late_usage(invoiced, at=NOW, erased=["bolt"])
+
+
+def test_late_usage_includes_corrections_and_full_refunds(counters, meter, record):
+    record(1, 1000)
+    record(2, 1000, customer="bolt")
+    invoiced = meter.usage(at=NOW)
+    record(3, -1000)
+    counters.reset("tokens/bolt/small@1mo", 600, at=NOW)
+    late = meter.late_usage(invoiced, at=NOW)
+    assert late == {("acme", "small"): -1000, ("bolt", "small"): -400}
+
+
+def test_a_refund_that_version_4_1_recorded_counts_once(counters):
+    batch = {
+        "calls/acme/@1mo": -5,
+        "meters/acme/calls@1mo": -5,
+        "credit/acme/balance": 0,
+        "meters/acme/calls/refunds@1mo": 1,
+    }
+    counters.increment_many(batch, at=NOW, key=hashlib.sha256(b"calls/acme/refund").hexdigest())
+    meter = Meter(counters, "calls")
+    assert meter.record("refund", "acme", -5, time=NOW).total == -5
+    with pytest.raises(Refused):
+        meter.record("refund", "acme", -6, time=NOW)
+
+
+def test_a_daily_meter_reports_a_month(counters):
+    meter = Meter(counters, "calls", period="1d")
+    for day in LAST_MONTH.replace(day=1), NOW.replace(day=1) - timedelta(days=1), NOW:
+        meter.record(str(day), "acme", 10, time=NOW, at=day, user="alice")
+    month = f"{LAST_MONTH:%Y-%m}"
+    assert meter.usage(at=month) == {("acme",): 20}
+    assert meter.late_usage({("acme",): 15}, at=month) == {("acme",): 5}
+    assert meter.active_users(at=month) == {"acme": 1}
+    assert meter.usage(at=f"{NOW:%Y-%m}") == {("acme",): 10}
 
 
 def test_threshold_is_reported_once_per_period(record):
@@ -222,11 +264,39 @@ def test_invalid_arguments_are_explained(counters, meter, record):
         meter.erase_customer("")
 
 
-@pytest.mark.parametrize("argument", ["customer", "amount", "time", "user", "cost"])
-def test_argument_of_the_wrong_type_is_named(argument):
-    event = {"event_id": "event-1", "customer": "acme", "amount": 1, "time": NOW, argument: 1.5}
-    with pytest.raises(TypeError, match=f"convert `{argument}` from float"):
-        Meter(Mock(), "tokens", acks=1).record(**event)
+@pytest.mark.parametrize("value", [b"1", True, Decimal(1)])
+@pytest.mark.parametrize(
+    "argument",
+    ["event_id", "customer", "amount", "time", "user", "cost", "dimensions", "thresholds", "at"],
+)
+def test_argument_of_the_wrong_type_is_named_and_nothing_is_sent(argument, value):
+    counters = Mock()
+    event = {"event_id": "event-1", "customer": "acme", "amount": 1, "time": NOW, argument: value}
+    with pytest.raises(TypeError, match=f"`{argument}`"):
+        Meter(counters, "tokens", acks=1).record(**event)
+    assert counters.mock_calls == []
+
+
+def test_a_fraction_gets_the_advice_to_use_a_smaller_unit():
+    with pytest.raises(TypeError, match="smaller unit"):
+        Meter(Mock(), "tokens", acks=1).add_credit("1", "acme", Decimal("0.02"), time=NOW)
+
+
+class Int64:
+    """Like numpy's integers, this is exact, but not a subclass of int."""
+
+    def __index__(self):
+        return 7
+
+
+def test_any_exact_integer_is_accepted(record):
+    assert record(1, Int64(), cost=Int64(), thresholds=[Int64()]) == Recorded(7, -7, [7])
+
+
+@pytest.mark.parametrize("payment_id", [4711, uuid.UUID(int=1)])
+def test_an_id_is_the_same_as_its_text(meter, payment_id):
+    meter.add_credit(payment_id, "acme", 5, time=NOW)
+    assert meter.add_credit(str(payment_id), "acme", 5, time=NOW) == 5
 
 
 def test_new_dimension_does_not_make_invoiced_usage_late(counters, meter):

@@ -1,0 +1,56 @@
+"""Checks for the arguments of `Meter`, where a value of the wrong type could change an invoice.
+
+Each function raises TypeError with the name of the argument.
+"""
+
+import operator
+from collections.abc import Iterable
+from datetime import date
+from numbers import Number
+from typing import SupportsIndex, TypeVar
+from uuid import UUID
+
+T = TypeVar("T")
+
+Id = str | SupportsIndex | UUID
+
+
+def require_type(argument: str, value: object, expected: type) -> None:
+    if isinstance(value, bytes) and expected is str:  # str(b"e1") would give "b'e1'".
+        raise TypeError(f"convert `{argument}` from bytes to str with .decode()")
+    if not isinstance(value, expected):
+        raise TypeError(f"convert `{argument}` from {type(value).__name__} to {expected.__name__}")
+
+
+def require_time(argument: str, value: object) -> None:
+    if isinstance(value, bool) or not isinstance(value, date | str | float | SupportsIndex):
+        raise TypeError(f'`{argument}` must be a datetime, a date or a month such as "2026-11"')
+
+
+def to_integer(argument: str, value: object) -> int:
+    """Return any exact integer, such as one of numpy's, as an int."""
+    if isinstance(value, SupportsIndex) and not isinstance(value, bool):
+        return operator.index(value)
+
+    message = f"`{argument}` must be an integer, not {value!r}"
+    if isinstance(value, Number) and not isinstance(value, bool):
+        message += "; count fractions in a smaller unit, such as cents instead of dollars"
+    raise TypeError(message)
+
+
+def to_list(argument: str, values: Iterable[T]) -> list[T]:
+    """Return the items of any iterable but a text, whose characters are surely not meant."""
+    if isinstance(values, str | bytes) or not isinstance(values, Iterable):
+        raise TypeError(f"`{argument}` must be a list, not {values!r}")
+    return list(values)
+
+
+def to_id(argument: str, value: Id) -> str:
+    """Return an id as text. Only types that keep their text through a queue are accepted."""
+    if isinstance(value, SupportsIndex):
+        return str(to_integer(argument, value))
+    if value in ("", None):
+        raise ValueError("the id is empty; give each event or payment an id of its own")
+    if not isinstance(value, UUID):
+        require_type(argument, value, str)
+    return f"{value}"
