@@ -39,14 +39,14 @@ def to_integer(argument: str, value: object) -> int:
 
 
 def to_list(argument: str, values: Iterable[T]) -> list[T]:
-    """Return the items of any iterable but a text, whose characters are surely not meant."""
+    """Return any iterable other than str and bytes as a list."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise TypeError(f"`{argument}` must be a list, not {values!r}")
     return list(values)
 
 
 def to_id(argument: str, value: Id) -> str:
-    """Return an id as text. Only types that keep their text through a queue are accepted."""
+    """Return an id as text. It may be given as a str, an integer or a UUID."""
     if isinstance(value, SupportsIndex):
         return str(to_integer(argument, value))
     if value in ("", None):

@@ -15,15 +15,17 @@ from .messages import Request
 from .node import Node
 
 POLL_INTERVAL_S = 0.25
+SHARE_OF_DEADLINE = 0.25
 MAX_WAIT_S = 2.0  # The peers of a node that has just restarted find it within about a second.
 
 View = Mapping[str, Any]  # A node's view of the cluster, which is its response to GET /peers.
 
 
-def require_one_cluster(nodes: list[Node], timeout: float) -> None:
-    """Raise `Refused` if two nodes do not know each other. Take about `timeout` seconds at most."""
-    gives_up_at = time.monotonic() + min(timeout / 2, MAX_WAIT_S)
-    while strangers := _find_strangers(nodes, timeout / 2):
+def require_one_cluster(nodes: list[Node], deadline: float) -> None:
+    """Raise `Refused` if two nodes do not know each other. `deadline` is that of the whole call."""
+    budget = SHARE_OF_DEADLINE * deadline
+    gives_up_at = time.monotonic() + min(budget, MAX_WAIT_S)
+    while strangers := _find_strangers(nodes, probe_timeout=budget / len(nodes)):
         if time.monotonic() + POLL_INTERVAL_S > gives_up_at:
             raise Refused(
                 f"{' and '.join(strangers)} have not discovered each other, so each has only part"
@@ -38,14 +40,13 @@ def knows(view: View, other: View) -> bool:
     return other["self"]["id"] in known_ids
 
 
-def _find_strangers(nodes: list[Node], timeout: float) -> tuple[str, str] | None:
+def _find_strangers(nodes: list[Node], probe_timeout: float) -> tuple[str, str] | None:
     """Return the URLs of two nodes of which neither knows the other, or None."""
     views = {}
     for node in nodes:
-        # A node that is down may have been retired. If not, its peers fail a fresh read anyway.
-        if not node.has_failed_recently():
-            with contextlib.suppress(CounterError):
-                views[node.url] = node.send(Request("GET", "/peers"), timeout / len(nodes)).fields
+        # A node that is down may have been retired, so it must not hold up every invoice.
+        with contextlib.suppress(CounterError):
+            views[node.url] = node.send(Request("GET", "/peers"), probe_timeout).fields
 
     for (url, view), (other_url, other) in combinations(views.items(), 2):
         if not knows(view, other) and not knows(other, view):

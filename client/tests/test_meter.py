@@ -303,3 +303,18 @@ def test_new_dimension_does_not_make_invoiced_usage_late(counters, meter):
     before = Meter(counters, "tokens")
     before.record("event-1", "acme", 100, time=NOW)
     assert meter.late_usage(before.usage(at=NOW), at=NOW) == {}
+
+
+def test_a_forgotten_period_is_an_error_instead_of_an_empty_invoice(counters):
+    Meter(counters, "calls", period="1d").record("daily", "acme", 12, time=NOW)
+    with pytest.raises(ValueError, match="calls/acme/@1d"):
+        Meter(counters, "calls").usage(at=NOW)
+
+
+def test_a_customers_token_cannot_make_a_partial_invoice(connect, tmp_path):
+    tokens = write_private(tmp_path / "tokens", f"read {TOKEN} tokens/acme/")
+    with run_node("--token-file", tokens) as url:
+        meter = Meter(connect(url, token=TOKEN), "tokens")
+        assert meter.usage("acme", at=NOW) == {}
+        with pytest.raises(Refused, match="only part of tokens/"):
+            meter.usage(at=NOW)
