@@ -17,7 +17,7 @@ MAX_UNUSUAL_WIDTHS = 50
 
 
 def find_rejections(state: State, write: Write) -> Rejections:
-    """Return the error for each entry whose width is one too many. This needs the store's lock."""
+    """Return the error for each entry whose width exceeds the limit. Needs the store's lock."""
     rejections: Rejections = {}
     unusual = None  # These are listed once, and only if an entry may bring a new width.
     for position, entry in enumerate(write.entries):
