@@ -60,6 +60,7 @@ def test_installed_command_runs_a_node_with_its_dashboard(checkout, start_proces
     assert node.post("/increment").json()["count"] == 1
     assert "dashboard/main.js" in node.get("/", headers={"Accept": "text/html"}).text
     assert node.get("/openapi.json").ok
+    assert node.get("/count_views.js").ok
     usage = run_program(tmp_path / "installed/bin/counter-server", "--help")
     assert "counter-server --port 8081" in usage
     assert "counter_server" not in usage

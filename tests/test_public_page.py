@@ -1,4 +1,4 @@
-"""examples/count_views.js, and the page that loads it, in a real browser."""
+"""count_views.js, and the example page that loads it, in a real browser."""
 
 import contextlib
 import re
@@ -12,7 +12,7 @@ import pytest
 from tests.helpers import PROGRAM, wait_until, write_private
 
 PAGE = (PROGRAM.parent / "examples/public_page.html").read_text(encoding="utf-8")
-SCRIPT = (PROGRAM.parent / "examples/count_views.js").read_text(encoding="utf-8")
+SCRIPT = (PROGRAM.parent / "counter/api/count_views.js").read_text(encoding="utf-8")
 TOKENS = re.search(r"printf '(.*)'", PAGE)[1].replace(r"\n", "\n")
 TOKENS += "count - visitors/@1d:unique\nread owner\n"
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
@@ -29,9 +29,9 @@ class Site(ThreadingHTTPServer):
         self.node = None
 
     def add_page(self, path, html, attributes=""):
-        """Add a page that has the script inline, after some HTML."""
-        script = SCRIPT.replace("https://counter.example", self.node.url)
-        self.pages[path] = f"<!doctype html>{html}<script {attributes}>{script}</script>"
+        """Add a page that loads the script from the node, after some HTML."""
+        tag = f'<script {attributes} src="{self.node.url}/count_views.js"></script>'
+        self.pages[path] = f"<!doctype html>{html}{tag}"
 
     def list_counts(self, prefix):
         owner = {"Authorization": "Bearer owner"}
@@ -92,6 +92,56 @@ def open_without_driver(url, profile):
             yield
         finally:
             process.terminate()
+
+
+def test_anyone_may_load_and_cache_the_script(site):
+    response = site.node.get("/count_views.js?v=2")
+    assert response.text == SCRIPT
+    assert response.headers["Cache-Control"] == "public, max-age=86400"
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("attributes", ["defer", "async", "type=module"])
+def test_views_go_to_the_node_that_served_the_script(site, visit, attributes):
+    site.add_page("/", "", attributes)
+    visit("/")
+    assert wait_until(site.list_views) == {"views/": 1}
+
+
+@pytest.mark.heavy
+def test_a_copy_on_the_site_sends_to_its_data_server(site, visit):
+    site.pages["/"] = f'<script src="/count_views.js" data-server="{site.node.url}/"></script>'
+    visit("/")
+    assert wait_until(site.list_views) == {"views/": 1}
+
+
+SPY = "<script>sent = []; navigator.sendBeacon = url => sent.push(url)</script>"
+
+
+@pytest.mark.heavy
+def test_an_inline_copy_without_a_server_sends_nothing_and_says_so(browser, site, visit):
+    site.pages["/"] = f"{SPY}<script>{SCRIPT}</script>"
+    visit("/")
+    assert browser.execute_script("return sent") == []
+    assert "set data-server" in str(browser.get_log("browser"))
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("setup", ["", "delete window.navigation"], ids=["new", "old browser"])
+def test_a_router_that_runs_the_script_again_counts_each_page_once(browser, site, visit, setup):
+    site.add_page("/", f"{SPY}<nav id=navigation></nav><script>{setup}</script>")
+    visit("/")
+    for path in "/a", "/b":
+        browser.execute_script(f"history.pushState(null, '', '{path}'); {SCRIPT}")
+    assert len(browser.execute_script("return sent")) == 3
+
+
+@pytest.mark.heavy
+def test_a_router_that_has_saved_push_state_is_followed(browser, site, visit):
+    site.add_page("/", "<script>saved = history.pushState.bind(history)</script>")
+    visit("/")
+    browser.execute_script("saved(null, '', '/a')")
+    wait_until(lambda: site.list_views() == {"views/": 1, "views/a": 1})
 
 
 @pytest.mark.heavy

@@ -1,10 +1,11 @@
-// Counts page views, referring sites and campaigns. The script tag takes these attributes:
+// Counts page views, referring sites and campaigns. Every node serves this file, and the counts go to
+// wherever the file was loaded from. The script tag may have these attributes:
 //
-//   data-server="https://counter.example"   where to send the counts
-//   data-query="p,page_id"                  the query parameters that name a page, if any
-//   data-visitors                           also count unique visitors
+//   data-query="p,page_id"   the query parameters that name a page
+//   data-visitors            also count unique visitors
+//   data-server="URL"        where to send the counts, if you host a copy of this file yourself
 //
-// examples/access_log.py builds the same counter names from logs.
+// `counter import-log` builds the same counter names from logs.
 //
 // The enclosing function keeps every name out of the page's global scope.
 (function () {
@@ -17,9 +18,11 @@
     /compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless/i,
     /lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab/i,
   ];
+  const HAS_RUN = Symbol.for("count_views.js");
 
-  const script = document.currentScript;
-  const server = trimSlashes(script?.dataset.server ?? "https://counter.example");
+  // A script that is loaded as a module has no `currentScript`.
+  const script = document.currentScript ?? document.querySelector('script[src*="count_views.js"]');
+  const server = findServer();
   const pageParameters = script?.dataset.query?.match(/[^,\s]+/g) ?? [];
   let lastCountedPage = null;
 
@@ -30,11 +33,7 @@
       countCampaign();
     }
 
-    // Single-page applications change the URL without loading a new page.
-    countViewAfter("pushState");
-    countViewAfter("replaceState");
-    addEventListener("popstate", countView);
-
+    followRoutes();
     addEventListener("pageshow", event => {
       // If Back or Forward has restored the page from the browser's cache, that is a new view.
       if (event.persisted) {
@@ -51,7 +50,19 @@
 
     lastCountedPage = page;
     increment(page);
-    if (script?.hasAttribute("data-visitors")) countVisitor();
+    if (script.hasAttribute("data-visitors")) countVisitor();
+  }
+
+  // Counts a view whenever a single-page application changes the URL without loading a new page.
+  function followRoutes() {
+    if (window.navigation?.currentEntry) {
+      // Unlike the wrappers below, this also sees a router that has saved `pushState` for itself.
+      window.navigation.addEventListener("currententrychange", countView);
+    } else {
+      countViewAfter("pushState");
+      countViewAfter("replaceState");
+      addEventListener("popstate", countView);
+    }
   }
 
   // Wraps a method of `history`, so that each call to the method also counts a view.
@@ -97,6 +108,13 @@
   function increment(name, body) {
     if (isRobot() || isOwner()) return;
     navigator.sendBeacon(`${server}/increment/${name}`, body);
+  }
+
+  // Returns the URL that the counts go to, or null if the script is inline and its tag names none.
+  function findServer() {
+    if (script?.dataset.server) return trimSlashes(script.dataset.server);
+    if (script?.src?.startsWith("http")) return trimSlashes(new URL(".", script.src).href);
+    return null;
   }
 
   function isRobot() {
@@ -167,8 +185,17 @@
     return text.slice(0, result.read);
   }
 
+  if (server === null) {
+    console.error("count_views.js counts nothing: load it from a node, or set data-server");
+    return;
+  }
+
   // A page that displays its own count can read the counter's name from the script tag.
-  if (script) script.dataset.counter = pageCounterName();
+  script.dataset.counter = pageCounterName();
+
+  // Routers such as Turbo run a page's scripts again, but the first run still follows the routes.
+  if (window[HAS_RUN]) return;
+  window[HAS_RUN] = true;
 
   // A prerendered page counts only once the visitor actually opens it.
   if (document.prerendering) {
