@@ -1,4 +1,4 @@
-"""Follows each guide in a shell, as a reader would, but with free ports and without root.
+"""Follows each guide in a shell, as a reader would, but with free ports.
 
 Every command must succeed. One that is shown with a `$` prompt must also print what the guide
 shows, apart from dates, versions and alignment.
@@ -7,7 +7,6 @@ shows, apart from dates, versions and alignment.
 import contextlib
 import os
 import re
-import shlex
 import signal
 import socket
 import subprocess
@@ -17,12 +16,10 @@ import pytest
 
 from tests.helpers import PROGRAM
 from tests.test_docs import GUIDES, ROOT, find_commands
-from tests.test_proxies import prepare_nginx
 
 pytestmark = pytest.mark.heavy
 
-DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083", "8000"]
-NGINX = re.compile(r"^nginx -c .*", re.MULTILINE)
+DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083"]
 CODE_BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # The offset is that of Los Angeles, in summer or in winter.
 DATE_OR_VERSION = re.compile(r"\d{4}-\d\d-\d\d|-0[78]:00\b|\b\d+\.\d+\.\d+(?:\.dev\d+)?(?=\s)")
@@ -53,10 +50,10 @@ def normalize(output):
 
 def run_in_one_shell(commands, folder, servers):
     """Return each command's output, and kill the nodes that the commands leave running."""
-    for name, arguments in {"python": "", "counter": "-m counter_client"}.items():
+    installed = {"python": "", "counter": "-m counter_client", "counter-server": PROGRAM}
+    for name, arguments in installed.items():
         (folder / name).write_text(f'#!/bin/sh\nexec {sys.executable} {arguments} "$@"')
         (folder / name).chmod(0o755)
-    (folder / PROGRAM.name).symlink_to(PROGRAM)
     environment = os.environ | {
         "PATH": f"{folder}:{os.environ['PATH']}",
         "PYTHONPATH": str(ROOT / "client"),
@@ -77,14 +74,7 @@ def run_in_one_shell(commands, folder, servers):
 def follow(guide, ports, folder):
     # `counter status` sorts the nodes by address.
     real_ports = dict(zip(DOCUMENTED_PORTS, sorted(ports), strict=False))
-
-    def read_with_real_ports(path):
-        return re.sub(r"\b80[08]\d\b", lambda match: real_ports[match[0]], path.read_text())
-
-    text = read_with_real_ports(guide)
-    if NGINX.search(text):
-        nginx = prepare_nginx(read_with_real_ports(ROOT / "deploy/nginx.conf"), folder)
-        text = NGINX.sub(f"{shlex.join(map(str, nginx))} &", text)
+    text = re.sub(r"\b808\d\b", lambda match: real_ports[match[0]], guide.read_text())
     steps = find_steps(text)
     assert steps[-1][1], "the guide does not end in a check"
     commands = [command for command, _ in steps]
