@@ -5,7 +5,8 @@
     uvicorn --app-dir examples rate_limiting:app --workers 2 &
     curl -i 'localhost:8000/?request=[1-6]'
 
-Set COUNTER_SERVERS to use nodes other than localhost:8080.
+Set COUNTER_SERVERS to use nodes other than localhost:8080. Behind a proxy on another machine, give
+uvicorn the proxy's address in --forwarded-allow-ips, or all visitors will share one limit.
 """
 
 import ipaddress
