@@ -16,6 +16,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.helpers import DEADLINE_S, PROGRAM, Client, require_program, wait_until, write_private
+from tests.test_docs import find_blocks, read
 
 pytestmark = pytest.mark.heavy
 
@@ -55,12 +56,12 @@ def recipe(request):
 
 @pytest.fixture
 def start_proxy(recipe, tmp_path):
-    """A factory that takes three node addresses, starts the proxy and returns a client."""
+    """A factory that takes node addresses, starts the proxy and returns a client."""
     with contextlib.ExitStack() as stack:
 
-        def start(addresses):
+        def start(addresses, config=None):
             port = find_free_port()
-            config = (DEPLOY / recipe).read_text().replace("8000", str(port))
+            config = (config or (DEPLOY / recipe).read_text()).replace("8000", str(port))
             for placeholder, address in enumerate(addresses, start=8080):
                 config = config.replace(f"127.0.0.1:{placeholder}", address)
             prepare = prepare_nginx if recipe == "nginx.conf" else prepare_caddy
@@ -329,3 +330,12 @@ def test_proxy_listens_only_on_loopback(start_proxy, node):
     with socket.socket() as client:
         client.settimeout(1)
         assert client.connect_ex(("127.0.0.2", int(port))) != 0
+
+
+@pytest.mark.parametrize("recipe", ["Caddyfile"])
+def test_the_page_view_guide_has_a_working_proxy_for_one_node(start_proxy, node):
+    [config] = find_blocks(read("docs/guides/page-views.md"), "caddyfile")
+    proxy = start_proxy([node.address], config.replace("counter.example", ":8000"))
+    assert proxy.get("/count_views.js").ok
+    assert proxy.post("/increment/views/about@1d").ok
+    assert proxy.get("/metrics").status_code == 403
