@@ -63,7 +63,11 @@ export function createPage(report, {splits, by, permissions}) {
 
 /** Add a report's chart to a card, and explain why a unique total is below the sum of the bars. */
 function appendChart(card, report) {
-  const {group, total} = report;
+  const {group, total, earlier} = report;
+  const windows = [...earlier, ...total.windows];
+  const hasTrend = windows.length > 1 && windows.some(window => window.value !== 0);
+  if (!hasTrend) return;
+
   card.append(createChart(report));
 
   if (group.isUnique && total.windows.length !== 1) {

@@ -155,6 +155,6 @@ def test_first_visit_shows_a_live_count_and_its_command(page, node, axe):
     page.wait_for_total(2)
     page.click(".add")
     page.wait_for_total(3)
-    page.find(".bars .whole")
+    assert page.read_all(".chart") == []
     assert node.count() == 3
     page.check_layouts(axe)

@@ -88,3 +88,9 @@ def test_hours_follow_the_local_day(page, start_at, zone, now, hours, is_widened
     card = read_card(page, node, "period=yesterday")
     assert (card["total"], len(card["bars"])) == (str(hours), hours)
     assert bool(card["notes"]) == is_widened
+
+
+def test_period_without_counts_has_no_chart(page, noon, node):
+    node.post("/increment/views@1d")
+    card = read_card(page, node, "period=last-month")
+    assert (card["total"], card["bars"]) == ("0", [])
