@@ -86,8 +86,9 @@ function createSummary({group, total, comparison, notes}, title) {
   number.style.setProperty("--characters", number.textContent.length);
   const figures = styled("p", "figures", number);
 
+  // A previous period that is empty or has expired is not worth a comparison.
   const previousPeriod = styled("p", "before");
-  if (comparison) {
+  if (comparison?.before?.value) {
     previousPeriod.append(...describeComparison(comparison, total));
     if (hasPercentage(comparison)) figures.append(createChangeBadge(comparison));
   }
@@ -117,7 +118,7 @@ function describeKind(group, total) {
 }
 
 function hasPercentage({before, after}) {
-  return before !== null && after !== null && before.value > 0;
+  return after !== null && before.value > 0;
 }
 
 /** Return a badge such as "↑ 12%". */
@@ -132,8 +133,6 @@ function createChangeBadge({before, after}) {
 
 /** Return the strings and elements of a phrase such as "vs. 1,204 in October 2026". */
 function describeComparison({before, after}, total) {
-  if (before === null) return ["The period before is no longer kept"];
-
   const isOneDay = before.end - before.start === DAY_MS;
   const preposition = isOneDay ? "on" : "in";
   const value = create("b", {}, formatValue(before));
@@ -142,7 +141,7 @@ function describeComparison({before, after}, total) {
 
   if (after === total) return phrase;
   if (after === null) return ["so far, ", ...phrase];
-  return [`${formatValue(after)} before today, `, ...phrase];
+  return [...phrase, ", without today"];
 }
 
 // The list of a group's largest counters.

@@ -71,7 +71,7 @@ def test_every_number_equals_an_independent_count(page, start_at):
                 continue
             after, _ = count(tile, *parse_days(compared))
             check_change(card["change"], after, before)
-            assert (f"{after:,} before today" in card["change"]) == (compared != days)
+            assert ("without today" in card["change"]) == (compared != days)
 
 
 def test_owner_reads_everything_on_one_screen(page, start_at, axe):

@@ -68,7 +68,7 @@ def test_history_that_is_not_kept_is_never_shown_as_zero(page, start_at, axe):
     card = read_card(page, node, "period=last-month")
     assert (card["total"], card["notes"]) == ("–", ["Counts are kept only since 12 Dec 2026."])
     card = read_card(page, node, "period=2026-12-13..2026-12-14")
-    assert (card["total"], card["change"]) == ("3", "The period before is no longer kept")
+    assert (card["total"], card["change"]) == ("3", "")
     card = read_card(page, node, "period=2999-01-01..2999-01-02")
     assert (card["total"], card["notes"]) == ("–", ["This period has not begun."])
     assert read_card(page, node, "counter=a/long@1d")["total"] == "102"
@@ -94,3 +94,9 @@ def test_period_without_counts_has_no_chart(page, noon, node):
     node.post("/increment/views@1d")
     card = read_card(page, node, "period=last-month")
     assert (card["total"], card["bars"]) == ("0", [])
+
+
+def test_first_day_is_not_compared_with_an_empty_past(page, noon, node):
+    node.post("/increments", json={"views/home@1d": 1, "tokens/acme@1mo": 5})
+    page.open(node)
+    assert [card["change"] for card in page.read_cards().values()] == ["", ""]
