@@ -4,13 +4,18 @@
 import {createActions, createDownloadButton} from "dashboard/actions.js";
 import {createChart} from "dashboard/chart.js";
 import {create, styled} from "dashboard/dom.js";
-import {NO_BREAK_SPACE, formatCount, formatPercent, formatValue} from "dashboard/format.js";
+import {
+  NO_BREAK_SPACE,
+  formatCount,
+  formatName,
+  formatPercent,
+  formatValue,
+} from "dashboard/format.js";
 import {createLink, createPageLink} from "dashboard/view.js";
 import {DAY_MS, formatRange} from "dashboard/windows.js";
 
 const NO_HISTORY_HINT = "To keep a history, count in a name with a window, such as visits@1d.";
 const OVERFLOW_NAME = "(other)";
-const REPLACEMENT_CHARACTER = "\ufffd";
 
 /** Return the tile that represents a report in the overview. */
 export function createTile(report) {
@@ -168,10 +173,7 @@ function createCounterName(counter, group) {
   if (shortName === OVERFLOW_NAME) {
     return createPageLink(counter.page, "(other: no room for new names)");
   }
-
-  // Names may come from strangers, and a bidirectional control would reverse the text around it.
-  const safeName = shortName.replace(/\p{Bidi_Control}/gu, REPLACEMENT_CHARACTER);
-  return createPageLink(counter.page, safeName);
+  return createPageLink(counter.page, formatName(shortName));
 }
 
 /** Return the name of a row in a list that is grouped by the segment at position `by`. */
@@ -181,7 +183,7 @@ function createSubgroupName(subgroup, by) {
 
   const pattern = subgroup.segments.slice(by - 1).join("/");
   const label = pattern.replace(/\/\*$/, "/…");
-  return createPageLink(subgroup.page, label || "/");
+  return createPageLink(subgroup.page, formatName(label) || "/");
 }
 
 /** Return the links that group the rows by one segment of their names. */
@@ -195,7 +197,7 @@ function createSplitChoice(splits, chosenBy) {
   const choices = create("nav", {className: "segmented", ariaLabel: "Group by"});
   choices.append(createChoice("", "Full name"));
   for (const {position, example} of splits) {
-    const hint = create("small", {}, `like ${example}`);
+    const hint = create("small", {}, `like ${formatName(example)}`);
     choices.append(createChoice(String(position), `Part ${position} `, hint));
   }
   return styled("div", "splits", create("small", {}, "Group by"), choices);

@@ -77,7 +77,7 @@ def test_long_names_and_huge_values_are_readable(page, noon, node, axe):
     node.post("/increment/a/minus@1d?amount=-1")
     page.open(node)
     assert page.read(".total") == f"{2 * MAX_AMOUNT - 1:,}"
-    assert set(page.read_all(".name")) == {*names, "minus"}
+    assert set(page.read_all(".name")) == {LONG_NAME, names[1].replace("%2F", "/"), "minus"}
     page.check_layouts(axe)
     page.click("a.name", "<b>")
     for added in (1, 2):
@@ -126,3 +126,17 @@ def test_write_without_a_response_is_not_called_a_failure(page, node):
         page.click(".add")
         page.wait_for("dialog", "the change may have been made")
     assert page.read("dialog h2") == "The +1 was not confirmed"
+
+
+def test_names_are_unescaped_once_and_only_to_printable_text(page, node):
+    shown = {
+        "alice%40example.org": "alice@example.org",
+        "a%252Fb": "a%2Fb",
+        "100%": "100%",
+        "invalid%FF": "invalid%FF",
+        "line%0Abreak": "line%0Abreak",
+        "reversed\u202e": "reversed%E2%80%AE",
+    }
+    node.post("/increments", json={f"names/{name}": 1 for name in shown}).raise_for_status()
+    page.open(node)
+    assert set(page.read_all(".name")) == set(shown.values())
