@@ -17,10 +17,15 @@ import {DAY_MS, formatRange} from "dashboard/windows.js";
 const NO_HISTORY_HINT = "To keep a history, count in a name with a window, such as visits@1d.";
 const OVERFLOW_NAME = "(other)";
 
+/** Return the title of a report, such as "views" or, for a rate limit, "requests per hour". */
+export function formatTitle({group, isRateLimit}) {
+  return isRateLimit ? `${group.title} per ${group.width.noun}` : group.title;
+}
+
 /** Return the tile that represents a report in the overview. */
-export function createTile(report) {
+export function createTile(report, titleText) {
   const {group, total, rows} = report;
-  const title = create("h2", {}, createPageLink(group.page, group.title));
+  const title = create("h2", {}, createPageLink(group.page, titleText));
   const tile = styled("section", "tile card", createSummary(report, title));
   if (!total) return tile;
 
@@ -34,9 +39,9 @@ export function createTile(report) {
 }
 
 /** Return whether the tile of a report lists the group's largest counters. */
-export function hasList({group, rows}) {
+export function hasList({group, rows, isListOnly}) {
   // A list with a single unique counter, such as "visitors/all", would only repeat the total.
-  const wouldRepeatTotal = group.isUnique && rows?.length <= 1;
+  const wouldRepeatTotal = !isListOnly && group.isUnique && rows?.length <= 1;
   return !group.isCounter && !wouldRepeatTotal;
 }
 
@@ -49,7 +54,7 @@ export function hasList({group, rows}) {
  */
 export function createPage(report, {splits, by, permissions}) {
   const {group, total, rows} = report;
-  const title = create("h2", {}, group.title);
+  const title = create("h2", {}, formatTitle(report));
   const mainCard = styled("section", "page card", createSummary(report, title));
   if (!total) return [mainCard];
 
@@ -71,7 +76,7 @@ function appendChart(card, report) {
   const {group, total, earlier} = report;
   const windows = [...earlier, ...total.windows];
   const hasTrend = windows.length > 1 && windows.some(window => window.value !== 0);
-  if (!hasTrend) return;
+  if (!hasTrend || report.isListOnly) return;
 
   card.append(createChart(report));
 
@@ -83,9 +88,21 @@ function appendChart(card, report) {
 
 // The summary: the title, the total, and the comparison with the previous period.
 
-function createSummary({group, total, comparison, notes}, title) {
-  const heading = styled("div", "title", title, create("small", {}, describeKind(group, total)));
+function createSummary(report, title) {
+  const heading = styled("div", "title", title, create("small", {}, describeKind(report)));
+  const summary = styled("div", "summary", heading);
+  if (!report.isListOnly) {
+    summary.append(...createFigures(report));
+  } else if (report.rows.length === 0) {
+    summary.append(styled("p", "hint", "Nothing counted."));
+  }
 
+  const notes = report.notes.map(note => create("li", {}, note));
+  summary.append(styled("ul", "notes", ...notes));
+  return summary;
+}
+
+function createFigures({total, comparison}) {
   // The style sheet uses the number of characters to pick a font size at which they all fit.
   const number = styled("span", "total", total ? formatValue(total) : "–");
   number.style.setProperty("--characters", number.textContent.length);
@@ -97,22 +114,21 @@ function createSummary({group, total, comparison, notes}, title) {
     previousPeriod.append(...describeComparison(comparison, total));
     if (hasPercentage(comparison)) figures.append(createChangeBadge(comparison));
   }
-
-  const noteItems = notes.map(note => create("li", {}, note));
-  const noteList = styled("ul", "notes", ...noteItems);
-  return styled("div", "summary", heading, figures, previousPeriod, noteList);
+  return [figures, previousPeriod];
 }
 
 /** Return text such as "unique, estimated" or "total, counted per hour". */
-function describeKind(group, total) {
+function describeKind({group, total, isRateLimit, isListOnly}) {
+  if (isRateLimit) return "right now";
+
   const words = [];
   if (group.isUnique) {
     words.push("unique");
-  } else if (!group.isCounter) {
+  } else if (!group.isCounter && !isListOnly) {
     words.push("total");
   }
 
-  if (total?.isEstimate) words.push("estimated");
+  if (total?.isEstimate && !isListOnly) words.push("estimated");
 
   if (!group.width) {
     words.push("all time");

@@ -1,8 +1,9 @@
 // Decides what a view shows: the overview with a tile for each group, or the page of one group.
 
 import {ApiError, DEFAULT_NAME, NOT_FOUND} from "dashboard/api.js";
-import {createPage, createTile, hasList} from "dashboard/cards.js";
+import {createPage, createTile, formatTitle, hasList} from "dashboard/cards.js";
 import {styled} from "dashboard/dom.js";
+import {formatName} from "dashboard/format.js";
 import {Group, loadGroups, loadSplits} from "dashboard/groups.js";
 import {Period} from "dashboard/periods.js";
 import {loadReport} from "dashboard/report.js";
@@ -21,7 +22,7 @@ const tileOrder = new Set();
 
 /**
  * Load a view, and return {elements, period}. The period is null if no counter in the view has
- * windows. Throws ApiError.
+ * a history. Throws ApiError.
  */
 export async function loadView(get, view, permissions) {
   const group = findChosenGroup(view);
@@ -55,18 +56,25 @@ async function loadOverview(get, view, permissions) {
 
   const elements = [styled("div", "tiles", ...createOrderedTiles(reports))];
   if (hasMore) elements.push(createShowMore(view, TILE_LIMITS));
-  return {period, elements};
+  return {period: reports.some(followsPeriod) ? period : null, elements};
 }
 
 function createOrderedTiles(reports) {
   const tilesByName = new Map();
   for (const report of reports.sort(compareTiles)) {
     tileOrder.add(report.group.name);
-    tilesByName.set(report.group.name, createTile(report));
+    tilesByName.set(report.group.name, createTile(report, chooseTitle(report, reports)));
   }
 
   const orderedNames = [...tileOrder].filter(name => tilesByName.has(name));
   return orderedNames.map(name => tilesByName.get(name));
+}
+
+/** Return a tile's title or, if another tile has the same title, a name such as "errors@1h". */
+function chooseTitle(report, reports) {
+  const title = formatTitle(report);
+  const isShared = reports.some(other => other !== report && formatTitle(other) === title);
+  return isShared ? formatName(report.group.name) : title;
 }
 
 /** Sort tiles with a list first, so that neighbors are equally tall, and then by falling total. */
@@ -74,7 +82,7 @@ function compareTiles(one, other) {
   if (hasList(one) !== hasList(other)) {
     return hasList(one) ? -1 : 1;
   }
-  const totalOf = report => Number(report.total?.value ?? 0);
+  const totalOf = report => (report.isListOnly ? 0 : Number(report.total?.value ?? 0));
   return totalOf(other) - totalOf(one);
 }
 
@@ -82,12 +90,18 @@ async function loadPage(get, view, group, permissions) {
   const limit = readLimit(view, ROW_LIMITS);
   const period = await loadPeriod(get, view, [group]);
   const report = await loadReport(get, group, period, {limit, by: view.by});
-  const splits = report.rows?.length > 0 ? await loadSplits(get, report) : [];
+  const canGroupRows = report.rows?.length > 0 && !report.isListOnly;
+  const splits = canGroupRows ? await loadSplits(get, report) : [];
 
-  const elements = createPage(report, {splits, by: view.by, permissions});
+  const by = report.isListOnly ? "" : view.by;
+  const elements = createPage(report, {splits, by, permissions});
   const mayHaveMoreRows = report.rows?.length === limit;
   if (mayHaveMoreRows) elements.push(createShowMore(view, ROW_LIMITS));
-  return {period, elements};
+  return {period: followsPeriod(report) ? period : null, elements};
+}
+
+function followsPeriod({group, isRateLimit}) {
+  return group.width !== null && !isRateLimit;
 }
 
 /** Return the chosen Period according to the node's clock, or null if no group has windows. */

@@ -58,7 +58,7 @@ class Page:
     def open_url(self, url):
         self.browser.get("about:blank")  # changing only the fragment would not reload
         self.browser.get(url)
-        wait_until(lambda: self.read_all(".total, .message, #sign-in"))
+        wait_until(lambda: self.read_all(".summary, .message, #sign-in"))
 
     def find(self, selector):
         return wait_until(lambda: self.browser.find_elements(CSS, selector))[0]

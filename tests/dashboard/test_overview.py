@@ -98,9 +98,9 @@ def test_each_first_segment_and_width_has_its_own_total(page, noon, node, axe):
     assert page.read_all(".total") == totals
     assert page.read_all(".tile h2") == [
         "tokens",
-        "clicks",
+        "clicks/*@1d",
         "errors",
-        "clicks",
+        "clicks@1d",
         "default",
         "ab",
         "a*",
@@ -122,10 +122,10 @@ def test_unique_total_is_marked_when_it_is_an_estimate(page, noon, node):
     for first in range(0, 12_000, 1000):
         members = [str(number) for number in range(first, first + 1000)]
         day = "2026-12-08" if first < 6000 else "2026-12-09"
-        node.post(f"/increments?at={day}", json={"users/a@1d:unique": members}).raise_for_status()
-    node.post("/increment/users/b@1d:unique?at=2026-12-08&member=1").raise_for_status()
+        node.post(f"/increments?at={day}", json={"visitors/a@1d:unique": members}).raise_for_status()
+    node.post("/increment/visitors/b@1d:unique?at=2026-12-08&member=1").raise_for_status()
     page.open(node, "period=last-week")
-    card = page.read_cards()["users"]
+    card = page.read_cards()["visitors"]
     assert (card["total"], card["rows"]) == ("≈ 12,000", [["a", "≈ 12,000"], ["b", "1"]])
     assert card["bars"][1] == "8 Dec 2026: 6,000"
     assert page.read(".title small") == "unique, estimated"

@@ -1,0 +1,49 @@
+"""The dashboard with the counters that the client's Meter writes."""
+
+import time
+from datetime import datetime, timezone
+
+import pytest
+from counter_client import Counters, Meter
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture
+def node(noon, node):
+    """A node on which one customer has used two meters, and has passed a threshold."""
+    now = datetime.fromtimestamp(time.time(), timezone.utc)
+    model = {"model": "openai/gpt-4o"}
+    with Counters(node.url) as counters:
+        tokens = Meter(counters, "tokens", dimensions=["model"], durable=False)
+        tokens.record("e1", "acme", 5000, time=now, dimensions=model, user="al", thresholds=[800])
+        tokens.add_credit("p1", "acme", 70, time=now)
+        Meter(counters, "images", durable=False).record("e2", "acme", 300, time=now, user="bo")
+    return node
+
+
+def test_only_like_things_have_a_total(page, node, axe):
+    page.open(node)
+    assert page.read_totals() == {"tokens": "5,000", "images": "300", "credit": "70", "users": None}
+    assert page.read_cards()["users"]["rows"] == [["acme/images", "1"], ["acme/tokens", "1"]]
+    page.check_layouts(axe)
+
+
+@pytest.mark.parametrize(
+    "view", ["filter=meters", "match=meters/acme/*@1mo", "match=meters/*@1mo&by=2"]
+)
+def test_bookkeeping_is_listed_on_request_but_never_added_up(page, node, view):
+    page.open(node, view)
+    assert page.read_all(".value") == ["5,000", "300", "1"]
+    assert page.read_all(".total, .chart, .splits") == []
+
+
+def test_model_is_shown_as_it_was_written(page, node):
+    page.open(node, "match=tokens/*@1mo")
+    page.click(".splits a", "like openai/gpt-4o")
+    page.wait_for_rows("openai/gpt-4o 5,000")
+    page.click("a.name")
+    page.wait_for(".page h2", "tokens/*/openai/gpt-4o")
+    page.click("a.name", "acme/openai/gpt-4o")
+    page.click(".delete")
+    page.wait_for("dialog h2", "Delete tokens/acme/openai/gpt-4o?")
