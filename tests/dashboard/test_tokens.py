@@ -15,6 +15,7 @@ write clerk shop/
 read  kiosk
 count kiosk shop/@1d
 count beacon
+read  tenant tokens/acme/
 write newcomer new/
 """
 
@@ -63,6 +64,25 @@ def test_limited_token_sees_and_downloads_its_prefix(page, node):
         "shop/a@1d,2026-12-15T00:00:00Z,2",
         "shop/b@1d,2026-12-15T00:00:00Z,1",
     ]
+
+
+def test_filter_outside_the_prefix_is_explained_without_signing_out(page, node):
+    sign_in(page, node, "shop", "filter=orders")
+    page.wait_for(".message", "may not read")
+    page.click("#cluster")
+    wait_until(lambda: page.read_totals() == {"shop": "3"})
+
+
+def test_link_outside_the_prefix_is_not_shown_as_zero(page, node):
+    sign_in(page, node, "shop", "match=other/*@1d")
+    page.wait_for(".notes", "may not read")
+    assert page.read_totals() == {"other": "–"}
+
+
+def test_tenant_sees_only_its_part_of_a_tile(page, node):
+    node.post("/increments", json={"tokens/acme/gpt@1mo": 5, "tokens/zeta/gpt@1mo": 70})
+    sign_in(page, node, "tenant")
+    wait_until(lambda: page.read_totals() == {"tokens": "5"})
 
 
 def test_empty_view_suggests_a_name_that_the_token_may_write(page, node):
