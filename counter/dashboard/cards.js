@@ -162,7 +162,7 @@ function describeComparison({before, after}, total) {
 
   if (after === total) return phrase;
   if (after === null) return ["so far, ", ...phrase];
-  return [...phrase, ", without today"];
+  return [`${formatValue(after)} before today, `, ...phrase];
 }
 
 // The list of a group's largest counters.

@@ -71,7 +71,7 @@ def test_every_number_equals_an_independent_count(page, start_at):
                 continue
             after, _ = count(tile, *parse_days(compared))
             check_change(card["change"], after, before)
-            assert ("without today" in card["change"]) == (compared != days)
+            assert (f"{after:,} before today" in card["change"]) == (compared != days)
 
 
 def test_owner_reads_everything_on_one_screen(page, start_at, axe):
@@ -122,10 +122,10 @@ def test_unique_total_is_marked_when_it_is_an_estimate(page, noon, node):
     for first in range(0, 12_000, 1000):
         members = [str(number) for number in range(first, first + 1000)]
         day = "2026-12-08" if first < 6000 else "2026-12-09"
-        node.post(f"/increments?at={day}", json={"visitors/a@1d:unique": members}).raise_for_status()
-    node.post("/increment/visitors/b@1d:unique?at=2026-12-08&member=1").raise_for_status()
+        node.post(f"/increments?at={day}", json={"people/a@1d:unique": members}).raise_for_status()
+    node.post("/increment/people/b@1d:unique?at=2026-12-08&member=1").raise_for_status()
     page.open(node, "period=last-week")
-    card = page.read_cards()["visitors"]
+    card = page.read_cards()["people"]
     assert (card["total"], card["rows"]) == ("≈ 12,000", [["a", "≈ 12,000"], ["b", "1"]])
     assert card["bars"][1] == "8 Dec 2026: 6,000"
     assert page.read(".title small") == "unique, estimated"
