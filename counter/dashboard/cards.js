@@ -74,8 +74,9 @@ export function createPage(report, {splits, by, permissions}) {
 /** Add a report's chart to a card, and explain why a unique total is below the sum of the bars. */
 function appendChart(card, report) {
   const {group, total, earlier} = report;
-  const windows = [...earlier, ...total.windows];
-  const hasTrend = windows.length > 1 && windows.some(window => window.value !== 0);
+  // The bar of a period's only window repeats the total, so the trend is in the earlier windows.
+  const trend = total.windows.length > 1 ? total.windows : earlier;
+  const hasTrend = trend.some(window => window.value !== 0);
   if (!hasTrend || report.isListOnly) return;
 
   card.append(createChart(report));

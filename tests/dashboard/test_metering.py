@@ -29,6 +29,11 @@ def test_only_like_things_have_a_total(page, node, axe):
     page.check_layouts(axe)
 
 
+def test_first_month_has_no_chart(page, node):
+    page.open(node)
+    assert page.read_all(".chart") == []
+
+
 @pytest.mark.parametrize(
     "view", ["filter=meters", "match=meters/acme/*@1mo", "match=meters/*@1mo&by=2"]
 )
