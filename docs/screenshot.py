@@ -28,7 +28,7 @@ def main() -> None:
         wait_until(lambda: len(node.list_active_peers()) == 2)
 
         page = Page(stack.enter_context(start_browser()))
-        page.set_layout(1240, "light", height=760, scale=2)
+        page.set_layout(1240, "light", height=900, scale=2)
         page.open(node, "period=last-month")
         page.wait_for("#health", "3 nodes up")
         page.browser.save_screenshot(Path(__file__).with_name("dashboard.png"))
