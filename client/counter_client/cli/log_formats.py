@@ -1,0 +1,136 @@
+"""Reads access logs in Common or Combined Log Format, or in Caddy's JSON format."""
+
+import gzip
+import json
+import os
+import re
+import sys
+import zlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import datetime, timezone
+
+import click
+
+from .output import NOTHING_IMPORTED, ExitStatus, fail
+
+PROGRESS_STEP_BYTES = 256 * 1024
+
+# A line in Combined Log Format, or in Common Log Format, which lacks the last two fields.
+# In a log that several sites share, the line begins with "blog.example:443" or "blog.example".
+VIRTUAL_HOST = r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*"
+QUOTED = r'(?:[^"\\]|\\.)*'
+LOG_LINE = re.compile(
+    rf"(?:(?<!\S)(?:(?P<host>{VIRTUAL_HOST}) )?(?P<address>\S+) \S+ \S+ )?"
+    rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
+    rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})")?'
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class LogEntry:
+    """A line of a log in any format. `host` and `agent` are None if the format lacks them."""
+
+    time: datetime
+    host: str | None
+    address: str
+    method: str
+    url: str
+    status: int
+    referrer: str
+    agent: str | None
+
+
+class SkippedLine(Exception):
+    """A log line does not count as a view. The message completes "skipped 12 lines: ..."."""
+
+
+def read_logs(paths: Iterable[str]) -> Iterator[str]:
+    """Yield the lines of several logs, or exit if a log is damaged or is a copy of another."""
+    paths_by_first_line: dict[bytes, str] = {}
+    for path in paths:
+        try:
+            for index, line in enumerate(read_log(path)):
+                if index == 0:
+                    if original := paths_by_first_line.get(line):
+                        problem = f"{path} begins like {original}; give only one of them"
+                        fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
+                    paths_by_first_line[line] = path
+                yield line.decode(errors="replace")
+        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+            fail(ExitStatus.REFUSED, f"{path} is damaged: {error}", NOTHING_IMPORTED)
+
+
+def read_log(path: str) -> Iterator[bytes]:
+    """Yield the lines of a plain or gzipped file, with a progress bar. "-" is standard input."""
+    with click.open_file(path, "rb") as file:
+        lines = gzip.open(file) if path.endswith(".gz") else file
+        if not sys.stderr.isatty() or not os.path.isfile(path):  # A pipe has no size.
+            yield from lines
+            return
+
+        size = os.path.getsize(path)
+        with click.progressbar(length=size, label=path, file=sys.stderr) as bar:
+            while chunk := lines.readlines(PROGRESS_STEP_BYTES):
+                yield from chunk
+                bar.update(file.tell() - bar.pos)
+
+
+def parse_line(line: str) -> LogEntry:
+    """Return the request in a line of any supported format, or raise SkippedLine."""
+    if line.startswith("{"):
+        return parse_caddy_line(line)
+
+    fields = LOG_LINE.search(line)
+    if not fields:
+        raise SkippedLine("not in Common or Combined Log Format, or in Caddy's JSON format")
+
+    method, url = parse_request_line(fields["request"])
+    return LogEntry(
+        time=parse_time(fields["time"]),
+        host=fields["host"],
+        address=fields["address"] or "",
+        method=method,
+        url=url,
+        status=int(fields["status"]),
+        referrer=fields["referrer"] or "",
+        agent=fields["agent"],
+    )
+
+
+def parse_caddy_line(line: str) -> LogEntry:
+    """Return the request in a line of Caddy's JSON log, or raise SkippedLine."""
+    try:
+        entry = json.loads(line)
+        request = entry["request"]
+        headers = request["headers"]
+        return LogEntry(
+            time=datetime.fromtimestamp(entry["ts"], timezone.utc),
+            host=request.get("host"),
+            address=request.get("client_ip") or request.get("remote_ip", ""),
+            method=request["method"],
+            url=request["uri"],
+            status=entry["status"],
+            referrer=headers.get("Referer", [""])[0],
+            agent=headers.get("User-Agent", [""])[0],
+        )
+    except (ValueError, LookupError, TypeError, OverflowError, OSError):
+        raise SkippedLine(
+            "not a request in Caddy's JSON format with the default time_format"
+        ) from None
+
+
+def parse_request_line(request_line: str) -> tuple[str, str]:
+    """Return the method and the URL, without any fragment, of "GET /about#team HTTP/1.1"."""
+    method, _, rest = request_line.partition(" ")
+    url, _, _protocol = rest.partition(" ")
+    url, _, _fragment = url.partition("#")
+    return method, url.replace("\\x", "%")  # nginx logs a raw byte as \xC3 instead of %C3.
+
+
+def parse_time(text: str) -> datetime:
+    """Parse the timestamp of a log line, or raise SkippedLine."""
+    try:
+        return datetime.strptime(text, "%d/%b/%Y:%H:%M:%S %z")
+    except ValueError:
+        raise SkippedLine("the time is not like 31/Dec/2026:23:59:00 -0800") from None

@@ -1,0 +1,230 @@
+"""`counter import-log`, which loads page views from a web server's access logs.
+
+A day's counts come either from the logs or from the nodes, never from both. The two may have
+different names for the same views, such as views/?p=12 and views/, so merging would count twice.
+"""
+
+import ipaddress
+import sys
+from collections import Counter, defaultdict
+from datetime import date, datetime
+
+import click
+
+from ..client import Counters
+from ..values import AnyRow, Row, batches
+from .base import Command, main
+from .log_formats import read_logs
+from .log_tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
+from .log_views import SiteOptions, site_name
+from .output import (
+    NOTHING_IMPORTED,
+    ExitStatus,
+    advise_retry,
+    fail,
+    print_counts,
+    print_write_result,
+    warn,
+)
+from .transfer import check_batch, fail_on_new_rejections
+
+PREFIXES = ("views/", "referrers/", "campaigns/")
+DRY_RUN_COUNTERS = 30
+
+# The kinds of counter that an import can lack altogether, by the text that marks their names.
+OPTIONAL_KINDS = {
+    "referrers/": "referrers",
+    "?": "pages such as /?p=12, which need --query",
+    "#/": "#/ routes",
+}
+HOW_TO_REPLACE = "runs are never added up; to replace a day, give all of its logs, with --replace"
+
+
+@main.command("import-log", cls=Command)
+@click.argument("logs", nargs=-1, type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--site", multiple=True, metavar="HOST,...", help="Your site's host names.")
+@click.option("--query", multiple=True, metavar="NAME,...", help="Parameters that name a page.")
+@click.option("--ignore", multiple=True, metavar="ADDRESS,...", help="IPs or networks to omit.")
+@click.option("--replace", is_flag=True, help="Replace the days that have views, as a whole.")
+@click.option("-y", "--yes", is_flag=True, help="With --replace: do not ask for confirmation.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be imported.")
+def import_log(
+    *,
+    counters: Counters,
+    logs: tuple[str, ...],
+    site: tuple[str, ...],
+    query: tuple[str, ...],
+    ignore: tuple[str, ...],
+    replace: bool,
+    yes: bool,
+    dry_run: bool,
+) -> None:
+    """Load page views, referrers and campaigns from access logs.
+
+    LOGS are plain or .gz files of nginx, Apache or Caddy; the default is standard input. Days
+    that already have views are skipped, so give all logs in one run. An interrupted import can
+    be run again.
+    """
+    options = parse_site_options(site, query, ignore)
+    if replace and not options.hosts:
+        raise click.UsageError("--replace needs --site, or it would erase the days' referrers")
+
+    tally = tally_logs(counters, logs or ("-",), options)
+    stored = read_stored_counts(counters, since=min(tally.days))
+    if replace:
+        days = choose_days_to_replace(tally, stored, needs_confirmation=not (yes or dry_run))
+    else:
+        days = choose_new_days(tally, stored)
+
+    skipped = f"days skipped because they have views: {len(tally.days) - len(days):,}"
+    if dry_run:
+        print_largest_counters(tally.days)
+        click.echo(f"days to import: {len(days):,}\n{skipped}")
+    else:
+        write_days(counters, days, tally.days, stored)
+        print_write_result(f"days imported: {len(days):,}\n{skipped}")
+
+
+def parse_site_options(
+    site: tuple[str, ...], query: tuple[str, ...], ignore: tuple[str, ...]
+) -> SiteOptions:
+    try:
+        networks = [ipaddress.ip_network(text, strict=False) for text in split_lists(ignore)]
+    except ValueError as error:
+        message = f"--ignore takes addresses such as 192.0.2.7 or 2001:db8::/64: {error}"
+        raise click.UsageError(message) from None
+
+    hosts = [site_name(text) for text in split_lists(site)]
+    return SiteOptions(hosts=hosts, page_parameters=split_lists(query), ignored_networks=networks)
+
+
+def split_lists(values: tuple[str, ...]) -> list[str]:
+    """Return ["a", "b", "c"] for ("a, b", "c")."""
+    return " ".join(values).replace(",", " ").split()
+
+
+def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) -> LogTally:
+    """Add up the logs, or exit unless they have the views of exactly one site."""
+    tally = LogTally(site, RetainedDays(counters))
+    for line in read_logs(paths):
+        tally.add_line(line)
+
+    if not site.hosts and len(tally.hosts) > 1:
+        problem = f"the logs have views of several sites: {list_most_common(tally.hosts)}"
+        fail(ExitStatus.REFUSED, problem, f"{NOTHING_IMPORTED}; name yours with --site")
+    tally.report()
+    if not tally.days:
+        fail(ExitStatus.REFUSED, f"{NOTHING_IMPORTED}, because no views were found")
+    return tally
+
+
+def read_stored_counts(counters: Counters, since: date) -> DailyCounts:
+    """Return the pages, referrers and campaigns that the nodes have counted."""
+    stored: DailyCounts = defaultdict(Counter)
+    for prefix in PREFIXES:
+        for row in counters.rows(prefix, window="1d", start=since, fresh=True):
+            assert isinstance(row.at, datetime)
+            if row.amount:
+                stored[row.at.date()][row.name] = row.amount
+    return stored
+
+
+def print_largest_counters(days: DailyCounts) -> None:
+    totals: Counter[str] = Counter()
+    for counts in days.values():
+        totals.update(counts)
+    print_counts(totals.most_common(DRY_RUN_COUNTERS), as_json=False)
+
+
+# Choosing the days
+
+
+def choose_new_days(tally: LogTally, stored: DailyCounts) -> list[date]:
+    """Return the days that are empty or half imported, and warn of views that are left out."""
+    days = []
+    for day, logged in sorted(tally.days.items()):
+        if not stored[day] or is_half_imported(day, logged, stored[day]):
+            days.append(day)
+        elif logged != stored[day] or tally.describe_partial_day(day):
+            warn(f"skipped {compare_views(day, logged, stored[day])}")
+
+    if len(days) < len(tally.days):
+        warn(HOW_TO_REPLACE)
+    return days
+
+
+def is_half_imported(day: date, logged: Counter[str], stored: Counter[str]) -> bool:
+    """Return whether the nodes have exactly the first batches of a day, as after Ctrl-C."""
+    written: Counter[str] = Counter()
+    for batch in plan_batches(day, logged, stored=Counter()):
+        if written == stored:
+            return True
+        written.update({row.name: row.amount for row in batch})
+    return False
+
+
+def choose_days_to_replace(
+    tally: LogTally, stored: DailyCounts, *, needs_confirmation: bool
+) -> list[date]:
+    """Return the days whose counts differ, asking the user about days that may lose counts."""
+    days = []
+    days_by_risk = defaultdict(list)
+    for day, logged in sorted(tally.days.items()):
+        if not stored[day]:
+            days.append(day)
+        elif logged != stored[day]:
+            risks = [tally.describe_partial_day(day), *describe_losses(logged, stored[day])]
+            days_by_risk["; ".join(filter(None, risks))].append(day)
+
+    for risk, group in days_by_risk.items():
+        for day in group:
+            warn(f"to replace: {compare_views(day, tally.days[day], stored[day])}")
+        if risk:
+            period = group[0] if len(group) == 1 else f"these {len(group):,} days"
+            warn(f"{period} may lose counts: {risk}")
+            if needs_confirmation and not click.confirm(f"Replace {period}?", err=True):
+                continue
+        days += group
+    return sorted(days)
+
+
+def describe_losses(logged: Counter[str], stored: Counter[str]) -> list[str]:
+    """Return the signs that the logs know less about a day than the nodes do."""
+    losses = []
+    if total_views(logged) < total_views(stored):
+        losses.append("the logs have fewer views")
+    for marker, kind in OPTIONAL_KINDS.items():
+        if any(marker in name for name in stored) and not any(marker in name for name in logged):
+            losses.append(f"only the nodes have {kind}")
+    return losses
+
+
+def compare_views(day: date, logged: Counter[str], stored: Counter[str]) -> str:
+    on_nodes, in_logs = total_views(stored), total_views(logged)
+    return f"{day}, with {on_nodes:,} views on the nodes and {in_logs:,} in the logs"
+
+
+# Writing the days
+
+
+def plan_batches(day: date, logged: Counter[str], stored: Counter[str]) -> list[list[AnyRow]]:
+    """Return the batches that set a day to the logs' counts, with 0 for what the logs lack."""
+    names = sorted(logged.keys() | stored.keys())
+    return list(batches(Row(name, day, logged[name]) for name in names))
+
+
+def write_days(
+    counters: Counters, days: list[date], logged: DailyCounts, stored: DailyCounts
+) -> None:
+    """Write one day after another, and exit at the first batch with a rejected row."""
+    is_hidden = not sys.stderr.isatty()
+    with click.progressbar(days, label="Writing", file=sys.stderr, hidden=is_hidden) as bar:
+        for day in bar:
+            advice = f"stopped at {day}, which is unfinished; run the same command again"
+            with advise_retry(advice, has_written=True):
+                for batch in plan_batches(day, logged[day], stored[day]):
+                    # Check first, because `is_half_imported` recognizes only whole batches.
+                    rejections = check_batch(counters, batch, replace=True)
+                    if not rejections:
+                        rejections = counters.write_rows(batch, replace=True).rejected
+                    fail_on_new_rejections(rejections, set(), f"{advice} once that is fixed")

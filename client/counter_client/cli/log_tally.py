@@ -1,0 +1,162 @@
+"""Adds up the views in access logs by day, and reports what was left out."""
+
+import bisect
+import re
+from collections import Counter, defaultdict
+from datetime import date, datetime, timezone
+
+import click
+
+from ..client import Counters
+from .log_formats import LogEntry, SkippedLine, parse_line
+from .log_views import PageView, SiteOptions, find_view, host_of, site_name
+from .output import warn
+
+MAX_EXAMPLES = 5
+# The name of a query parameter, except for the parameters that only track a link.
+PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
+
+DailyCounts = defaultdict[date, Counter[str]]  # Each day's counts, by counter name.
+
+
+class RetainedDays:
+    """The days that the nodes retain, in the cluster's time zone."""
+
+    def __init__(self, counters: Counters) -> None:
+        self._today_ends_at = counters.current_window("views/@1d").ends_at
+        self._day_starts = [start for start, _ in counters.windows("views/@1d")]
+
+    def find_day(self, time: datetime) -> date:
+        """Return the day that contains a time, or raise SkippedLine if the day is not retained."""
+        oldest_start = self._day_starts[0]
+        if time < oldest_start:
+            raise SkippedLine(f"too old; the nodes keep the days since {oldest_start.date()}")
+        if time.timestamp() >= self._today_ends_at:
+            raise SkippedLine("in the future")
+
+        next_day_index = bisect.bisect_right(self._day_starts, time)
+        return self._day_starts[next_day_index - 1].date()
+
+    def contains(self, day: date, time: datetime) -> bool:
+        """Return whether a time falls on a given retained day."""
+        try:
+            return self.find_day(time) == day
+        except SkippedLine:
+            return False
+
+
+class Reloads:
+    """Recognizes reloads, which a log does not mark.
+
+    A view is taken for a reload if the previous view on that day from the same address and user
+    agent had the same page, referrer and campaign.
+    """
+
+    def __init__(self) -> None:
+        self._previous_views: dict[tuple[date, str, str | None], PageView] = {}
+
+    def observe(self, request: LogEntry, view: PageView, day: date) -> bool:
+        """Note a view, and return whether it only repeats a referrer or a campaign."""
+        visitor = (day, request.address, request.agent)
+        previous_view = self._previous_views.pop(visitor, None)
+        if view.sources:  # Other views have nothing to repeat, and would only take up memory.
+            self._previous_views[visitor] = view
+        return view == previous_view
+
+
+class LogTally:
+    """The views in the log lines that have been added so far.
+
+    Attributes:
+        days: The counts of pages, referrers and campaigns.
+        hosts: The number of views of each host, if the logs name hosts.
+    """
+
+    def __init__(self, site: SiteOptions, retained_days: RetainedDays) -> None:
+        self.days: DailyCounts = defaultdict(Counter)
+        self.hosts: Counter[str] = Counter()
+
+        self._site = site
+        self._retained_days = retained_days
+        self._reloads = Reloads()
+        self._first_time = datetime.max.replace(tzinfo=timezone.utc)
+        self._last_time = datetime.min.replace(tzinfo=timezone.utc)
+
+        # The rest is only for the report.
+        self._skipped: Counter[str] = Counter()
+        self._other_sites: Counter[str] = Counter()
+        self._referrers: Counter[str] = Counter()
+        self._ignored_parameters: Counter[str] = Counter()
+        self._views_without_agent = 0
+
+    def add_line(self, line: str) -> None:
+        """Count a line's view, or else the reason why the line is skipped."""
+        try:
+            self._add_request(parse_line(line))
+        except SkippedLine as reason:
+            self._skipped[str(reason)] += 1
+
+    def _add_request(self, request: LogEntry) -> None:
+        host = site_name(request.host) if request.host else None
+        if host and self._site.hosts and host not in self._site.hosts:
+            self._other_sites[host] += 1
+            raise SkippedLine("other sites")
+
+        self._first_time = min(self._first_time, request.time)
+        self._last_time = max(self._last_time, request.time)
+        if referrer := host_of(request.referrer):
+            self._referrers[referrer] += 1
+
+        view = find_view(request, self._site)
+        day = self._retained_days.find_day(request.time)
+        self.days[day][view.page] += 1
+        is_reload = self._reloads.observe(request, view, day)
+        if not is_reload:
+            self.days[day].update(view.sources)
+
+        if host:
+            self.hosts[host] += 1
+        if request.agent is None:
+            self._views_without_agent += 1
+        parameters = set(PARAMETER.findall(request.url))
+        self._ignored_parameters.update(parameters.difference(self._site.page_parameters))
+
+    def describe_partial_day(self, day: date) -> str | None:
+        """Say when the logs begin or end, if that is during the given day."""
+        edges = []
+        for verb, time in (("begin", self._first_time), ("end", self._last_time)):
+            if self._retained_days.contains(day, time):
+                edges.append(f"{verb} at {time:%Y-%m-%d %H:%M %z}")
+        return f"the logs {' and '.join(edges)}" if edges else None
+
+    def report(self) -> None:
+        """Print what was found and skipped, and warn of options that seem missing or wrong."""
+        views = sum(total_views(counts) for counts in self.days.values())
+        click.echo(f"views found: {views:,}")
+        for reason, total in self._skipped.most_common():
+            click.echo(f"skipped {total:,} lines: {reason}")
+
+        if self._other_sites:
+            warn(f"sites that are not in --site: {list_most_common(self._other_sites)}")
+        if self._views_without_agent:
+            warn(f"{self._views_without_agent:,} views have no user agent, and may be by robots")
+        if self._ignored_parameters:
+            parameters = list_most_common(self._ignored_parameters)
+            warn(f"query parameters were ignored; if any name a page, use --query: {parameters}")
+
+        has_own_referrer = any(host in self._referrers for host in self._site.hosts)
+        if not self._site.hosts:
+            warn("referrers are left out: --site is needed to tell them from your own pages")
+        elif self._referrers and not has_own_referrer and not self.hosts:
+            referrers = list_most_common(self._referrers)
+            warn(f"no line mentions your site; correct --site if it is one of these: {referrers}")
+
+
+def total_views(counts: Counter[str]) -> int:
+    """Add up the pages among a day's counts."""
+    return sum(count for name, count in counts.items() if name.startswith("views/"))
+
+
+def list_most_common(counts: Counter[str]) -> str:
+    """Return text such as "shop.example (1,200), wiki.example (7)"."""
+    return ", ".join(f"{name} ({count:,})" for name, count in counts.most_common(MAX_EXAMPLES))

@@ -1,0 +1,132 @@
+"""Decides which requests are page views, and names their counters as count_views.js does."""
+
+import ipaddress
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from urllib.parse import parse_qs, quote, unquote
+
+from .log_formats import LogEntry, SkippedLine
+
+VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from its cache.
+
+FEED = re.compile(r"/(feed|rss|atom)/?(\?|$)|[?&](feed|flav|format)=(rss|atom)")
+ASSET = re.compile(
+    r"\.(css|m?js|map|json|xml|txt|webmanifest|wasm|ico|png|jpe?g|gif|svg|webp|avif|woff2?|ttf|otf"
+    r"|eot|mp[34]|webm|ogg|swf|pdf|zip|t?gz|bz2|xz|jar|deb|rpm|exe|dmg)$|^/(api|wp-json)/"
+)
+
+# The next four constants must agree with count_views.js.
+ROBOT = re.compile(
+    r"^(?!mozilla/|opera/|\[fb)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless"
+    r"|lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab",
+    re.ASCII | re.IGNORECASE,
+)
+HOST = re.compile(r"[a-z-]+://(?:www\.)?([\w.-]*\w)", re.ASCII)
+NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029]")
+MAX_TEXT_BYTES = 240
+
+
+@dataclass(frozen=True, kw_only=True)
+class SiteOptions:
+    """What the command line says about the site.
+
+    Attributes:
+        hosts: The site's own host names. Without any, referrers are not counted.
+        page_parameters: The query parameters that name a page.
+        ignored_networks: The addresses from which the owner visits.
+    """
+
+    hosts: Sequence[str] = ()
+    page_parameters: Sequence[str] = ()
+    ignored_networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network] = ()
+
+    def ignores(self, address: str) -> bool:
+        """Return whether a client's address is one of the owner's."""
+        try:
+            return any(ipaddress.ip_address(address) in each for each in self.ignored_networks)
+        except ValueError:  # The log has a host name or a placeholder instead.
+            return False
+
+
+@dataclass(frozen=True)
+class PageView:
+    """The counter names for a page view: the page's, and those of any referrer and campaign."""
+
+    page: str
+    sources: list[str]
+
+
+def find_view(request: LogEntry, site: SiteOptions) -> PageView:
+    """Return the page view that a request stands for, or raise SkippedLine."""
+    if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request.url):
+        raise SkippedLine("images, scripts, feeds, downloads, API calls, redirects and errors")
+    if request.agent is not None and ROBOT.search(request.agent):
+        raise SkippedLine("robots")
+    if site.ignores(request.address):
+        raise SkippedLine("addresses in --ignore")
+
+    sources = []
+    referrer = host_of(request.referrer)
+    if site.hosts and referrer and referrer not in site.hosts:
+        sources.append(daily_name("referrers", referrer))
+    if campaign := query_parameter(request.url, "utm_campaign"):
+        sources.append(daily_name("campaigns", campaign))
+    return PageView(page=page_counter_name(request.url, site), sources=sources)
+
+
+def is_page(url: str) -> bool:
+    """Return True for /blog/, /about.html and /@a.b, but not for /favicon.ico or /?feed=rss2."""
+    path, _, _query = url.partition("?")
+    is_feed = FEED.search(url) is not None
+    is_asset = ASSET.search(path.lower()) is not None
+    return path.startswith("/") and not is_feed and not is_asset
+
+
+def host_of(url: str) -> str | None:
+    """Return "example.com" for "https://www.example.com:8443/a", or None if there is no host."""
+    match = HOST.match(url.lower())
+    return match[1] if match else None
+
+
+def site_name(text: str) -> str:
+    """Return "example.com" for either a URL or a host such as "www.example.com:443"."""
+    return host_of(text) or host_of(f"https://{text}") or text
+
+
+def query_parameter(url: str, key: str) -> str | None:
+    """Return the first value of a parameter in a URL's query, or None."""
+    _path, _, query = url.partition("?")
+    values = parse_qs(query, keep_blank_values=True).get(key)
+    return values[0] if values else None
+
+
+def page_counter_name(url: str, site: SiteOptions) -> str:
+    """Return "views/about@1d" for "/about?lang=en", or raise SkippedLine if the path is invalid."""
+    encoded_path, _, _query = url.partition("?")
+    path = unquote(encoded_path.removeprefix("/"))
+
+    pairs = []
+    for key in site.page_parameters:
+        if value := query_parameter(url, key):
+            pairs.append(f"{key}={value}")
+
+    page = path.rstrip("/")
+    if pairs:
+        page += "?" + "&".join(sorted(pairs))
+    return daily_name("views", page)
+
+
+def daily_name(prefix: str, text: str) -> str:
+    """Return the name of a daily counter: "views/%40ann@1d" for "views" and "@ann/".
+
+    Raises:
+        SkippedLine: A node would refuse the name.
+    """
+    escaped = NEEDS_ESCAPING.sub(lambda match: quote(match[0]), text)
+    shortened = escaped.encode()[:MAX_TEXT_BYTES].decode(errors="ignore")
+
+    segments = shortened.split("/")
+    if "." in segments or ".." in segments:
+        raise SkippedLine("paths or parameters with . or .., which a counter name cannot have")
+    return f"{prefix}/{shortened.rstrip('/')}@1d"

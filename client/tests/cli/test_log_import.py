@@ -1,0 +1,191 @@
+"""`counter import-log`."""
+
+import gzip
+import io
+import sys
+
+import pytest
+from counter_client import Counters
+from counter_client.testing import run_node
+from log_lines import caddy_line, day, log_line
+
+SITE = "--site=blog.example"
+ABOUT = "views/about@1d"
+# With these lines, a log covers the whole of day(3), on which the other lines fall by default.
+DAYS_AROUND = [log_line("/a.css", days_ago=4), log_line("/a.css", days_ago=2)]
+
+
+@pytest.fixture
+def node_options():
+    return []
+
+
+@pytest.fixture
+def counters(connect, node_options):
+    with run_node(*node_options) as url:
+        yield connect(url)
+
+
+@pytest.fixture
+def load(run, counters, tmp_path, monkeypatch):
+    """A function that imports some lines. `stdin` has the answers to any questions."""
+
+    def load(lines, *options, stdin=""):
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin.encode())))
+        log = tmp_path / "access.log"
+        log.write_text("".join(lines))
+        return run("import-log", log, *options, "--servers", counters.servers[0])
+
+    return load
+
+
+def list_counts(counters):
+    return {name: count for name, count in counters.counts(last="all") if count}
+
+
+def test_reload_is_a_view_but_no_new_referral(load, counters):
+    arrival = log_line("/about?utm_campaign=spring", "https://bing.com/")
+    load([arrival, arrival.replace("::1", "::2"), arrival], SITE)
+    assert list_counts(counters) == {ABOUT: 3, "referrers/bing.com@1d": 2, "campaigns/spring@1d": 2}
+
+
+def test_options_name_the_site_and_its_owner(load, counters):
+    visits = [caddy_line("/?p=1", f"https://{host}.example/") for host in ("blog", "b", "c", "d")]
+    own_visits = [line.replace("::1", "2001:db8::7") for line in (log_line(), caddy_line())]
+    options = "--site blog.example,https://www.b.example --site c.example"
+    options += " --query p --ignore 192.0.2.7,2001:db8::/64"
+    load(visits + own_visits, *options.split())
+    assert list_counts(counters) == {"views/?p=1@1d": 4, "referrers/d.example@1d": 1}
+
+
+@pytest.mark.parametrize("node_options", [["--time-zone", "Asia/Kathmandu"]])
+def test_views_count_in_the_days_of_the_cluster(load, counters):
+    times = ["18:14:59 +0000", "18:15:00 +0000", "10:15:00 -0800"]  # Days start at 18:15 UTC.
+    load(log_line(time=time) for time in times)
+    assert counters.count(ABOUT, at=day(3)) == 1
+    assert counters.count(ABOUT, at=day(2)) == 2
+
+
+@pytest.mark.parametrize("node_options", [["--keep", "@1d=30"]])
+def test_views_that_are_too_old_are_skipped_and_reported(load, counters):
+    result = load(log_line(days_ago=days) for days in (50, 1, 40))
+    assert "skipped 2 lines: too old" in result.stdout
+    assert list_counts(counters) == {ABOUT: 1}
+
+
+def test_a_terminal_shows_progress(load, counters, tmp_path, monkeypatch):
+    rotated = tmp_path / "access.log.2.gz"
+    rotated.write_bytes(gzip.compress(log_line(days_ago=4).encode()))
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert "100%" in load([log_line()], rotated, "-", stdin=log_line(days_ago=5)).stderr
+    assert list_counts(counters) == {ABOUT: 3}
+
+
+@pytest.mark.parametrize(
+    "path, end, message", [("/", -10, "is damaged"), ("/about", None, "give only one of them")]
+)
+def test_a_damaged_or_copied_log_is_refused(load, counters, tmp_path, path, end, message):
+    rotated = tmp_path / "access.log.2.gz"
+    rotated.write_bytes(gzip.compress(log_line(path).encode())[:end])
+    result = load([log_line()], rotated)
+    assert (result.status, list_counts(counters)) == (1, {})
+    assert message in result.stderr
+
+
+@pytest.mark.parametrize("format_line", [caddy_line, lambda host: f"{host}:443 {log_line()}"])
+def test_a_shared_log_needs_the_right_site(load, counters, format_line):
+    lines = [format_line(host=f"{name}.example") for name in ("blog", "www.blog", "shop", "shop")]
+    for options in ([], ["--site=bolg.example"]):
+        result = load(lines, *options)
+        assert (result.status, list_counts(counters)) == (1, {})
+        assert "blog.example (2), shop.example (2)" in result.stderr
+
+    assert "skipped 2 lines: other sites" in load(lines, SITE).stdout
+    assert list_counts(counters) == {ABOUT: 2}
+
+
+def test_dry_run_points_out_wrong_options_and_writes_nothing(load, counters):
+    line = log_line("/?p=1&utm_source=a", "https://blog.example/")
+    result = load([line], "--site=bolg.example", "--dry-run")
+    assert "use --query: p (1)\n" in result.stderr
+    assert "correct --site if it is one of these: blog.example" in result.stderr
+    assert "views/@1d\t1" in result.stdout
+    assert list_counts(counters) == {}
+    assert load([line], SITE, "--query=p").stderr == ""
+
+
+def test_a_day_that_has_views_is_skipped_and_named(load, counters):
+    counters.increment("views/?p=12@1d", 10, at=day(3))
+    result = load([log_line("/?p=12")] * 11 + [log_line(days_ago=4)], SITE)
+    assert f"skipped {day(3)}, with 10 views on the nodes and 11 in the logs" in result.stderr
+    assert list_counts(counters) == {"views/?p=12@1d": 10, ABOUT: 1}
+
+
+def test_a_day_that_rotation_has_split_needs_both_logs(load, counters):
+    older = [DAYS_AROUND[0], log_line(time="05:00:00 +0000")]
+    newer = [log_line(), DAYS_AROUND[1]]
+    load(older, SITE)
+    assert f"skipped {day(3)}" in load(newer, SITE).stderr
+    load(older + newer, SITE, "--replace")
+    assert list_counts(counters) == {ABOUT: 2}
+
+
+def test_replace_removes_what_the_logs_lack_on_that_day(load, counters):
+    names = ["views/(other)@1d", "referrers/spam.example@1d", "campaigns/spam@1d"]
+    counters.increment_many(dict.fromkeys(names, 1), at=day(3))
+    counters.increment(ABOUT, 10, at=day(2))
+    lines = [log_line(referrer="https://bing.com/"), *DAYS_AROUND]
+    assert "--replace needs --site" in load(lines, "--replace").stderr
+    assert load(lines, SITE, "--replace").status == 0
+    assert list_counts(counters) == {ABOUT: 11, "referrers/bing.com@1d": 1}
+
+
+@pytest.mark.parametrize(
+    "stored, other_lines, risk",
+    [
+        ({ABOUT: 1}, DAYS_AROUND[:1], "the logs end at"),
+        ({ABOUT: 1}, DAYS_AROUND[1:], "the logs begin at"),
+        ({ABOUT: 3}, DAYS_AROUND, "fewer views"),
+        ({"views/about?p=1@1d": 2}, DAYS_AROUND, "need --query"),
+        ({"views/about#/team@1d": 2}, DAYS_AROUND, "#/ routes"),
+        ({ABOUT: 2, "referrers/bing.com@1d": 1}, DAYS_AROUND, "only the nodes have referrers"),
+    ],
+)
+def test_replace_asks_before_it_may_lose_counts(load, counters, stored, other_lines, risk):
+    counters.increment_many(stored, at=day(3))
+    lines = [log_line(), log_line(), *other_lines]
+    assert load(lines, SITE, "--replace").status == 1  # Nobody answers.
+    assert risk in load(lines, SITE, "--replace", stdin="n\n").stderr
+    assert list_counts(counters) == stored
+
+    assert risk in load(lines, SITE, "--replace", "--yes").stderr
+    assert list_counts(counters) == {ABOUT: 2}
+
+
+def test_a_second_run_finishes_an_interrupted_day(load, counters, monkeypatch):
+    lines = [log_line(f"/{page}") for page in range(1500)]
+    write_rows = Counters.write_rows
+
+    def interrupt_after_first_write(*arguments, **options):
+        if list_counts(counters):
+            raise KeyboardInterrupt
+        return write_rows(*arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Counters, "write_rows", interrupt_after_first_write)
+        assert load(lines).status == 130
+    assert load(lines).status == 0
+    assert list(list_counts(counters).values()) == [1] * 1500
+
+
+@pytest.mark.parametrize("node_options", [["--max-counters", "10"]])
+def test_a_second_run_finishes_a_rejected_day(load, counters):
+    spam = {f"spam/{number}@1d": 1 for number in range(6)}
+    counters.increment_many(spam)
+    lines = [log_line(f"/{page}") for page in range(6)]
+    assert (load(lines).status, list_counts(counters)) == (75, spam)
+
+    for name in spam:
+        counters.delete(name)
+    assert load(lines).status == 0
+    assert list(list_counts(counters).values()) == [1] * 6

@@ -1,0 +1,147 @@
+"""Which log lines are views, and that `counter import-log` names them as count_views.js does."""
+
+import json
+from urllib.parse import unquote
+
+import pytest
+from counter_client.cli.log_formats import SkippedLine, parse_line
+from counter_client.cli.log_views import SiteOptions, find_view
+from log_lines import PERSON, caddy_line, log_line
+
+from tests.helpers import PROGRAM, run_program
+
+SCRIPT = PROGRAM.parent / "counter/api/count_views.js"
+SITE = SiteOptions(hosts=["blog.example"], page_parameters=["p", "cat"])
+
+PATHS = {
+    "/": "",
+    "/?utm_source=mail": "",
+    "/?p=2&fbclid=a1&p=3": "?p=2",
+    "/?p=&utm_campaign=": "",
+    "/blog/?p=a+%40b&cat=%E9": "blog?cat=\ufffd&p=a %40b",
+    "/page": "page",
+    "/page/": "page",
+    "/a//b.html": "a//b.html",
+    "/v1.2": "v1.2",
+    "/@john.doe#about": "%40john.doe",
+    "/@alice/": "%40alice",
+    "/%C3%BCber%20uns/": "über uns",
+    "/100%25/a+b&c/%40": "100%25/a+b&c/%40",
+    "/100%": "100%25",
+    "/caf%E9": "caf\ufffd",
+    "/a%0Ab%C2%85": "a%0Ab%C2%85",
+    "/a" + "%E8%AA%9E" * 100: "a" + "語" * 79,
+    "/" + "a" * 239 + "/b": "a" * 239,
+}
+REFERRERS = {
+    "https://www.Google.com/search?q=a": ["referrers/google.com@1d"],
+    "http://news.example.:8080/": ["referrers/news.example@1d"],
+    "android-app://com.slack/": ["referrers/com.slack@1d"],
+    "https://shop.blog.example/": ["referrers/shop.blog.example@1d"],
+    "https://blog.example/about": [],
+    "http://www.blog.example/": [],
+    "about:blank": [],
+}
+ROBOTS = [
+    "",
+    "check_http/v2.2 (monitoring-plugins 2.2)",
+    "curl/8.5.0",
+    "facebookexternalhit/1.1",
+    "Mozilla/5.0 (compatible; Googlebot/2.1)",
+    "Mozilla/5.0 (X11; Linux x86_64) HeadlessChrome/140.0",
+    "Mozilla/5.0 (Macintosh) Safari/605.1.15 Applebot/0.1",
+    "Mozilla/5.0 (X11; Linux x86_64) Chrome/140.0 StatusCake",
+    "Mozilla/5.0 zgrab/0.x",
+]
+# The path, referrer and user agent of a request to blog.example, and the counters that it adds to.
+REQUESTS = {
+    **{(path, "", PERSON): [f"views/{name}@1d"] for path, name in PATHS.items()},
+    **{("/", url, PERSON): ["views/@1d", *names] for url, names in REFERRERS.items()},
+    **{("/", "https://google.com/", robot): [] for robot in ROBOTS},
+    ("/", "", "[FBAN/FB4A;FBAV/500.0.0.1.2;]"): ["views/@1d"],
+    ("/?utm_campaign=50%+off%40", "", PERSON): ["views/@1d", "campaigns/50%25 off%40@1d"],
+    ("/?utm_campaign=/", "", PERSON): ["views/@1d", "campaigns/@1d"],
+}
+
+RUN_SCRIPT = """
+const [script, requests] = JSON.parse(require("fs").readFileSync(0, "utf8"));
+console.log(JSON.stringify(requests.map(([path, referrer, userAgent]) => {
+  const sent = [];
+  const dataset = {server: "https://counter.example/", query: "p, cat"};
+  require("vm").runInNewContext(script, {
+    location: new URL(`https://www.blog.example${path}`),
+    document: {referrer, currentScript: {dataset, hasAttribute: () => false}},
+    performance: {getEntriesByType: () => []},
+    navigator: {userAgent, sendBeacon: url => sent.push(url.split("example/increment/")[1])},
+    history: {pushState() {}, replaceState() {}},
+    window: {}, addEventListener() {}, TextEncoder, URLSearchParams,
+  });
+  return sent;
+})));
+"""
+
+
+def find_names(line):
+    try:
+        view = find_view(parse_line(line), SITE)
+    except SkippedLine:
+        return []
+    return [view.page, *view.sources]
+
+
+def run_script(requests):
+    script = SCRIPT.read_text(encoding="utf-8")
+    output = run_program("node", "-e", RUN_SCRIPT, input=json.dumps([script, requests]))
+    return [[unquote(name) for name in sent] for sent in json.loads(output)]
+
+
+@pytest.mark.parametrize("format_line", [log_line, caddy_line])
+def test_loader_names_the_counters_in_the_table(format_line):
+    assert {request: find_names(format_line(*request)) for request in REQUESTS} == REQUESTS
+
+
+def test_script_names_the_counters_in_the_table():
+    assert dict(zip(REQUESTS, run_script(list(REQUESTS)), strict=True)) == REQUESTS
+
+
+def test_node_accepts_the_counters_in_the_table(run, counter_node, connect, tmp_path):
+    log = tmp_path / "access.log"
+    log.write_text("".join(log_line(*request) for request in REQUESTS))
+    run("import-log", log, "--site=blog.example", "--query=p,cat", "--servers", counter_node)
+    counts = dict(connect(counter_node).counts(last=7))
+    assert set(counts) == {name for names in REQUESTS.values() for name in names}
+
+
+def test_script_names_the_routes_after_the_hash():
+    routes = {
+        "/#/": ["views/@1d"],
+        "/#/docs/#top": ["views/#/docs@1d"],
+        "/app/#!/@ann?token=1&p=2": ["views/app#/%40ann?p=2@1d"],
+        "/#/?utm_campaign=spring": ["views/@1d", "campaigns/spring@1d"],
+    }
+    assert run_script([(url, "", PERSON) for url in routes]) == list(routes.values())
+
+
+def test_only_pages_that_were_served_are_views():
+    lines = [log_line(url) for url in ("/favicon.ico?2", "/?flav=rss20", "/blog/feed/")]
+    lines += [log_line(url) for url in ("/api/session", "/a/../about")]
+    lines += [log_line(url) for url in ("/?p=a/../b", "/?utm_campaign=..")]
+    lines += [log_line().replace(" 200 ", " 404 "), log_line().replace("GET", "HEAD"), "nonsense"]
+    lines += ['{"msg": "serving initial configuration"}', caddy_line()[:50]]
+    assert [line for line in lines if find_names(line)] == []
+    common_log_format = log_line().partition(' "-"')[0]
+    assert find_names(common_log_format) == ["views/about@1d"]
+
+
+@pytest.mark.parametrize(
+    "prefix, host",
+    [
+        ("a.example:443", "a.example:443"),
+        ("a.example", "a.example"),
+        ("192.0.2.1,", None),
+        ("192.0.2.1", None),
+        ("Nov 3 10:00:00 box nginx:", None),
+    ],
+)
+def test_only_a_host_before_the_address_names_a_site(prefix, host):
+    assert parse_line(f"{prefix} {log_line()}").host == host
