@@ -116,6 +116,7 @@ def test_a_copy_on_the_site_sends_to_its_data_server(site, visit):
 
 
 SPY = "<script>sent = []; navigator.sendBeacon = url => sent.push(url)</script>"
+LEAVE_AND_LIST_SENT = "dispatchEvent(new Event('pagehide')); return sent"
 
 
 @pytest.mark.heavy
@@ -133,7 +134,16 @@ def test_a_router_that_runs_the_script_again_counts_each_page_once(browser, site
     visit("/")
     for path in "/a", "/b":
         browser.execute_script(f"history.pushState(null, '', '{path}'); {SCRIPT}")
-    assert len(browser.execute_script("return sent")) == 3
+    assert len(browser.execute_script(LEAVE_AND_LIST_SENT)) == 3
+
+
+@pytest.mark.heavy
+def test_a_route_that_redirects_counts_only_its_target(browser, site, visit):
+    site.add_page("/", SPY)
+    visit("/")
+    browser.execute_script("history.pushState(0, '', '/old'); history.replaceState(0, '', '/new')")
+    _home, target = browser.execute_script(LEAVE_AND_LIST_SENT)
+    assert "new" in target
 
 
 @pytest.mark.heavy

@@ -18,6 +18,7 @@
     /compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless/i,
     /lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab/i,
   ];
+  const REDIRECT_MS = 500; // A route that is replaced within this time was only a redirect.
   const HAS_RUN = Symbol.for("count_views.js");
 
   // A script that is loaded as a module has no `currentScript`.
@@ -25,6 +26,7 @@
   const server = findServer();
   const pageParameters = script?.dataset.query?.match(/[^,\s]+/g) ?? [];
   let lastCountedPage = null;
+  let pendingRoute = null; // {page, timer} for a route that may still turn out to be a redirect
 
   function start() {
     countView();
@@ -43,9 +45,8 @@
     });
   }
 
-  // Counts a view of the current page, unless that page was also the last to be counted.
-  function countView() {
-    const page = pageCounterName();
+  // Counts a view of a page, unless that page was also the last to be counted.
+  function countView(page = pageCounterName()) {
     if (page === lastCountedPage) return;
 
     lastCountedPage = page;
@@ -57,21 +58,35 @@
   function followRoutes() {
     if (window.navigation?.currentEntry) {
       // Unlike the wrappers below, this also sees a router that has saved `pushState` for itself.
-      window.navigation.addEventListener("currententrychange", countView);
+      window.navigation.addEventListener("currententrychange", event => {
+        if (event.navigationType) onRouteChange(event.navigationType);
+      });
     } else {
-      countViewAfter("pushState");
-      countViewAfter("replaceState");
-      addEventListener("popstate", countView);
+      wrapHistoryMethod("pushState", "push");
+      wrapHistoryMethod("replaceState", "replace");
+      addEventListener("popstate", () => onRouteChange("traverse"));
     }
+    addEventListener("pagehide", countPendingRoute);
   }
 
-  // Wraps a method of `history`, so that each call to the method also counts a view.
-  function countViewAfter(method) {
+  function wrapHistoryMethod(method, navigationType) {
     const original = history[method].bind(history);
     history[method] = (...args) => {
       original(...args);
-      countView();
+      onRouteChange(navigationType);
     };
+  }
+
+  // After a redirect from /old to /new, Turbo pushes /old and then replaces it with /new.
+  function onRouteChange(navigationType) {
+    clearTimeout(pendingRoute?.timer);
+    if (navigationType !== "replace") countPendingRoute();
+    pendingRoute = { page: pageCounterName(), timer: setTimeout(countPendingRoute, REDIRECT_MS) };
+  }
+
+  function countPendingRoute() {
+    if (pendingRoute) countView(pendingRoute.page);
+    pendingRoute = null;
   }
 
   // Reload, Back and Forward repeat a page's referrer and campaign, but nobody followed a link.
