@@ -1,12 +1,13 @@
 """Reads access logs in Common or Combined Log Format, or in Caddy's JSON format."""
 
+import contextlib
 import gzip
 import json
 import os
 import re
 import sys
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
 
@@ -45,20 +46,32 @@ class SkippedLine(Exception):
     """A log line does not count as a view. The message completes "skipped 12 lines: ..."."""
 
 
-def read_logs(paths: Iterable[str]) -> Iterator[str]:
-    """Yield the lines of several logs, or exit if a log is damaged or is a copy of another."""
-    paths_by_first_line: dict[bytes, str] = {}
-    for path in paths:
-        try:
-            for index, line in enumerate(read_log(path)):
-                if index == 0:
-                    if original := paths_by_first_line.get(line):
-                        problem = f"{path} begins like {original}; give only one of them"
-                        fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
-                    paths_by_first_line[line] = path
+def read_logs(paths: Sequence[str]) -> Iterator[str]:
+    """Yield the lines of several logs, or exit if a log is damaged or overlaps another."""
+    # If two logs overlap, then one of them contains the first line of the other.
+    numbers_by_first_line = {}
+    for number, path in enumerate(paths):
+        if os.path.isfile(path):  # A pipe can be read only once.
+            with exit_if_damaged(path), open(path, "rb") as file:
+                lines = gzip.open(file) if path.endswith(".gz") else file
+                numbers_by_first_line[lines.readline()] = number
+
+    for number, path in enumerate(paths):
+        with exit_if_damaged(path):
+            for line in read_log(path):
+                other = numbers_by_first_line.get(line, number)
+                if other != number:
+                    problem = f"{path} overlaps {paths[other]}; give only one of them"
+                    fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
                 yield line.decode(errors="replace")
-        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-            fail(ExitStatus.REFUSED, f"{path} is damaged: {error}", NOTHING_IMPORTED)
+
+
+@contextlib.contextmanager
+def exit_if_damaged(path: str) -> Iterator[None]:
+    try:
+        yield
+    except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+        fail(ExitStatus.REFUSED, f"{path} is damaged: {error}", NOTHING_IMPORTED)
 
 
 def read_log(path: str) -> Iterator[bytes]:

@@ -31,13 +31,14 @@ from .transfer import check_batch, fail_on_new_rejections
 PREFIXES = ("views/", "referrers/", "campaigns/")
 DRY_RUN_COUNTERS = 30
 
-# The kinds of counter that an import can lack altogether, by the text that marks their names.
+# Logs may lack these kinds of counter altogether. Each key is a part of such counters' names.
 OPTIONAL_KINDS = {
     "referrers/": "referrers",
+    "campaigns/": "campaigns",
     "?": "pages such as /?p=12, which need --query",
     "#/": "#/ routes",
 }
-HOW_TO_REPLACE = "runs are never added up; to replace a day, give all of its logs, with --replace"
+HOW_TO_REPLACE = "an import never adds to a day; to replace one, give all its logs, with --replace"
 
 
 @main.command("import-log", cls=Command)
@@ -68,6 +69,8 @@ def import_log(
     options = parse_site_options(site, query, ignore)
     if replace and not options.hosts:
         raise click.UsageError("--replace needs --site, or it would erase the days' referrers")
+    if replace and not logs and not (yes or dry_run):
+        raise click.UsageError("--replace cannot ask while it reads standard input; add --yes")
 
     tally = tally_logs(counters, logs or ("-",), options)
     stored = read_stored_counts(counters, since=min(tally.days))
@@ -146,6 +149,7 @@ def choose_new_days(tally: LogTally, stored: DailyCounts) -> list[date]:
         if not stored[day] or is_half_imported(day, logged, stored[day]):
             days.append(day)
         elif logged != stored[day] or tally.describe_partial_day(day):
+            # If rotation has split a day, even equal counts may be two different halves.
             warn(f"skipped {compare_views(day, logged, stored[day])}")
 
     if len(days) < len(tally.days):

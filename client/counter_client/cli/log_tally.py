@@ -56,7 +56,7 @@ class Reloads:
         self._previous_views: dict[tuple[date, str, str | None], PageView] = {}
 
     def observe(self, request: LogEntry, view: PageView, day: date) -> bool:
-        """Note a view, and return whether it only repeats a referrer or a campaign."""
+        """Note a view, and return whether it is the reload of a page with a source."""
         visitor = (day, request.address, request.agent)
         previous_view = self._previous_views.pop(visitor, None)
         if view.sources:  # Other views have nothing to repeat, and would only take up memory.
@@ -133,6 +133,9 @@ class LogTally:
         """Print what was found and skipped, and warn of options that seem missing or wrong."""
         views = sum(total_views(counts) for counts in self.days.values())
         click.echo(f"views found: {views:,}")
+        for day in sorted(self.days):
+            if edges := self.describe_partial_day(day):
+                click.echo(f"{day} may be incomplete: {edges}")
         for reason, total in self._skipped.most_common():
             click.echo(f"skipped {total:,} lines: {reason}")
 

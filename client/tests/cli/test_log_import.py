@@ -136,7 +136,7 @@ def test_replace_removes_what_the_logs_lack_on_that_day(load, counters):
     counters.increment(ABOUT, 10, at=day(2))
     lines = [log_line(referrer="https://bing.com/"), *DAYS_AROUND]
     assert "--replace needs --site" in load(lines, "--replace").stderr
-    assert load(lines, SITE, "--replace").status == 0
+    assert load(lines, SITE, "--replace", "--yes").status == 0
     assert list_counts(counters) == {ABOUT: 11, "referrers/bing.com@1d": 1}
 
 
@@ -189,3 +189,17 @@ def test_a_second_run_finishes_a_rejected_day(load, counters):
         counters.delete(name)
     assert load(lines).status == 0
     assert list(list_counts(counters).values()) == [1] * 6
+
+
+@pytest.mark.parametrize("first, second", [("abc", "b"), ("b", "abc")])
+def test_overlapping_logs_are_refused(load, counters, tmp_path, first, second):
+    other = tmp_path / "other.log"
+    other.write_text("".join(log_line(f"/{page}") for page in second))
+    result = load([log_line(f"/{page}") for page in first], other)
+    assert (result.status, list_counts(counters)) == (1, {})
+
+
+def test_replacing_asks_before_it_erases_the_campaigns(load, counters):
+    counters.increment("campaigns/mail@1d", 500, at=day(3))
+    load([*DAYS_AROUND, log_line()], SITE, "--replace", stdin="n\n")
+    assert list_counts(counters) == {"campaigns/mail@1d": 500}
