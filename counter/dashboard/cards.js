@@ -74,7 +74,7 @@ export function createPage(report, {splits, by, permissions}) {
 /** Add a report's chart to a card, and explain why a unique total is below the sum of the bars. */
 function appendChart(card, report) {
   const {group, total, earlier} = report;
-  // The bar of a period's only window repeats the total, so the trend is in the earlier windows.
+  // A period with one window gets a chart only if the earlier windows have counts.
   const trend = total.windows.length > 1 ? total.windows : earlier;
   const hasTrend = trend.some(window => window.value !== 0);
   if (!hasTrend || report.isListOnly) return;
