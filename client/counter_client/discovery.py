@@ -31,7 +31,7 @@ def require_one_cluster(nodes: list[Node], deadline: float) -> None:
                 f"{' and '.join(strangers)} have not discovered each other, so each has only part"
                 " of the counts; check --peers on both"
             )
-        time.sleep(POLL_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)  # Nodes send no event when they discover a peer.
 
 
 def knows(view: View, other: View) -> bool:
