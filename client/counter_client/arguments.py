@@ -29,13 +29,19 @@ def require_time(argument: str, value: object) -> None:
 
 def to_integer(argument: str, value: object) -> int:
     """Return any exact integer, such as one of numpy's, as an int."""
-    if isinstance(value, SupportsIndex) and not isinstance(value, bool):
-        return operator.index(value)
+    if isinstance(value, bool) or not isinstance(value, SupportsIndex):
+        raise TypeError(f"`{argument}` must be an integer, not {value!r}")
+    return operator.index(value)
 
-    message = f"`{argument}` must be an integer, not {value!r}"
-    if isinstance(value, Number) and not isinstance(value, bool):
-        message += "; count fractions in a smaller unit, such as cents instead of dollars"
-    raise TypeError(message)
+
+def to_amount(argument: str, value: object) -> int:
+    """Like to_integer(), but the error for a fraction advises a smaller unit."""
+    if isinstance(value, Number) and not isinstance(value, SupportsIndex):
+        raise TypeError(
+            f"`{argument}` must be an integer, not {value!r}; count fractions in a smaller unit,"
+            " such as cents instead of dollars"
+        )
+    return to_integer(argument, value)
 
 
 def to_list(argument: str, values: Iterable[T]) -> list[T]:

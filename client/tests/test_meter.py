@@ -282,6 +282,11 @@ def test_a_fraction_gets_the_advice_to_use_a_smaller_unit():
         Meter(Mock(), "tokens", acks=1).add_credit("1", "acme", Decimal("0.02"), time=NOW)
 
 
+def test_a_fractional_threshold_is_no_reason_to_change_the_unit():
+    with pytest.raises(TypeError, match=r"must be an integer, not 800\.0$"):
+        Meter(Mock(), "tokens", acks=1).record("1", "acme", 1, time=NOW, thresholds=[0.8 * 1000])
+
+
 class Int64:
     """Like numpy's integers, this is exact, but not a subclass of int."""
 
