@@ -29,6 +29,18 @@ def test_only_like_things_have_a_total(page, node, axe):
     page.check_layouts(axe)
 
 
+def test_own_counters_under_the_same_prefixes_have_a_total(page, start_node):
+    node = start_node()
+    with Counters(node.url) as counters:
+        for name in "meters/house@1d", "meters/garage@1d", "views/about@1d":
+            counters.increment(name)
+    for name in "users/web@1d:unique", "users/app@1d:unique":
+        node.post(f"/increment/{name}", json={"member": "al"})
+
+    page.open(node)
+    assert page.read_totals() == {"meters": "2", "views": "1", "users": "1"}
+
+
 def test_first_month_has_no_chart(page, node):
     page.open(node)
     assert page.read_all(".chart") == []
