@@ -15,6 +15,7 @@ const TILE_LIMITS = {initial: 24, max: 384, advice: "Use the filter to find the 
 const ROW_LIMITS = {initial: 25, max: 1000, advice: "Download the CSV to see the rest."};
 const SHOW_MORE_FACTOR = 4;
 const ROWS_PER_TILE = 8;
+const BOOKKEEPING_PREFIX = "meters/"; // The client's Meter keeps its totals and thresholds here.
 
 // The names of the groups in the order of their first appearance. Tiles keep this order, so that
 // they do not move around as their totals change.
@@ -54,9 +55,21 @@ async function loadOverview(get, view, permissions) {
   const loadTileReport = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
   const reports = await Promise.all(groups.map(loadTileReport));
 
-  const elements = [styled("div", "tiles", ...createOrderedTiles(reports))];
+  // Each meter has its own tile, which the bookkeeping would only repeat.
+  const shownReports = view.filter ? reports : reports.filter(report => !isBookkeeping(report));
+  const elements = [styled("div", "tiles", ...createOrderedTiles(shownReports))];
+  if (shownReports.length < reports.length) elements.push(createBookkeepingLink());
   if (hasMore) elements.push(createShowMore(view, TILE_LIMITS));
   return {period: reports.some(followsPeriod) ? period : null, elements};
+}
+
+function isBookkeeping({group, isListOnly}) {
+  return isListOnly && group.name.startsWith(BOOKKEEPING_PREFIX);
+}
+
+function createBookkeepingLink() {
+  const label = `Show the counters under ${BOOKKEEPING_PREFIX}`;
+  return styled("p", "more", createPageLink({filter: BOOKKEEPING_PREFIX}, label));
 }
 
 function createOrderedTiles(reports) {

@@ -6,6 +6,8 @@ from datetime import datetime, timezone
 import pytest
 from counter_client import Counters, Meter
 
+from tests.helpers import wait_until
+
 pytestmark = pytest.mark.heavy
 
 
@@ -39,6 +41,13 @@ def test_own_counters_under_the_same_prefixes_have_a_total(page, start_node):
 
     page.open(node)
     assert page.read_totals() == {"meters": "2", "views": "1", "users": "1"}
+
+
+def test_overview_links_to_the_counters_that_it_leaves_out(page, node):
+    node.post("/increments", json={"meters/house/kitchen@1mo": 7, "meters/garage@1d": 2})
+    page.open(node)
+    page.click(".more a", "Show the counters under meters/")
+    wait_until(lambda: sorted(page.read_all(".value")) == ["1", "2", "300", "5,000", "7"])
 
 
 def test_first_month_has_no_chart(page, node):
