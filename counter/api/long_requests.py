@@ -10,7 +10,8 @@ from counter.http.exchange import HttpRequest
 from counter.node.access import Grant
 from counter.node.node import Node
 
-PARAMETERS = ("acks", "durable", "after", "fresh", "format")  # Any of these makes a request long.
+# Any of these makes a request long.
+PARAMETERS = ("acks", "durable", "strict", "after", "fresh", "format")
 
 SHARE = 0.45
 OWNER_SHARE = 0.9  # for a caller that may change every counter

@@ -1,0 +1,289 @@
+"""Strict writes (?strict=true), which take turns so that a limit holds across all nodes.
+
+The cluster has one *mutex token*, which has nothing to do with the access tokens of clients. A node
+applies strict writes only while it holds that token, and keeps it until another node asks for it.
+Say that A holds the token and has sold 99 of 100 seats, when B and C each get an order:
+
+    1. Ask.        B and C sync with A. Their requests say that they want the token.
+    2. Hand over.  A names B as the holder. Its response brings B that news and the 99 seats, and B
+                   sells the last seat. The response to C also names B, so C asks B next. C gets the
+                   token along with 100 seats, and rejects its order.
+    3. Claim.      C crashes and restarts, so the token is lost. The next node that needs it claims
+                   a new one, with a higher epoch. That node tells every peer, which voids the old
+                   token, and fetches their writes. Only then does it hold the new token.
+
+The first token of a cluster is claimed in the same way. Every heartbeat and sync carries the newest
+token that its sender knows of, which is how nodes find the holder.
+
+A holder that is merely silent may still be selling seats. So the other nodes reject strict writes
+until the holder responds, restarts or is forgotten.
+
+This is token-based mutual exclusion; see Raynal, "A Simple Taxonomy for Distributed Mutual
+Exclusion Algorithms" (1991). Asking one probable holder after another is from Li and Hudak, "Memory
+Coherence in Shared Virtual Memory Systems" (1989).
+"""
+
+import contextlib
+import logging
+import threading
+from collections.abc import Iterator
+
+from counter.cluster.cluster import Cluster
+from counter.cluster.membership import Peer, Probe
+from counter.cluster.protocol import Message, MutexToken
+from counter.cluster.validation import is_absurd
+from counter.config import Config
+from counter.crdt.table import covers
+from counter.errors import Reason, Rejected
+from counter.node import barriers
+from counter.node.interfaces import Membership, Replication
+from counter.node.joining import Joiner
+from counter.process.logs import Throttle
+from counter.process.threads import Runtime, WorkerPool
+from counter.store.operations import Result, Write
+from counter.store.store import Store
+
+log = logging.getLogger("counter.mutex")
+
+ASK_AGAIN_S = 0.1
+MAX_TURN_S = 0.1  # Once a peer has asked, the holder's own waiting writes get this long to finish.
+CLAIM_TIMEOUT_S = 5.0  # for each step of one attempt
+
+
+class Mutex:
+    """Keeps track of the token, and hands it to the peers that ask. It sends nothing. Thread-safe.
+
+    Attributes:
+        lock: Guards changes to `cluster.mutex_token` and `cluster.waiting_strict_writes`. A strict
+            write holds the lock too, so the token cannot leave in the middle of a write.
+    """
+
+    def __init__(self, store: Store, cluster: Cluster) -> None:
+        self.lock = threading.Lock()
+        self._store = store
+        self._cluster = cluster
+        self._own_id = cluster.peers.own.id
+        self._log = Throttle(log, cluster.clock)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this node holds the token."""
+        token = self._cluster.mutex_token
+        return token.holder == self._own_id and not token.is_claim
+
+    @property
+    def is_claiming(self) -> bool:
+        """Whether this node has claimed a new token, and is still waiting for its peers."""
+        token = self._cluster.mutex_token
+        return token.holder == self._own_id and token.is_claim
+
+    def observe(self, message: Message) -> None:
+        """Adopt the token in a peer's message, if it is newer. Merge the message's rows first."""
+        token = message.mutex_token
+        if token is None or token <= self._cluster.mutex_token:
+            return
+        if is_absurd(max(token.epoch, token.handovers), now=self._cluster.clock.time()):
+            self._log.warn("refused an absurd mutex token: addr=%s", message.sender.address)
+            return
+
+        # News of a handover must not travel faster than the writes that were made before it, or the
+        # new holder could miss some. A claim is different, because its node fetches them itself.
+        if token.is_claim or covers(self._store.vector(), message.vector):
+            with self.lock:
+                self._cluster.mutex_token = max(self._cluster.mutex_token, token)
+            self._cluster.progress.notify()
+
+    def serve(self, request: Message) -> None:
+        """Hand the token to the sender of a sync, if it wants the token and this node holds it."""
+
+        def is_turn_over() -> bool:
+            return not self.is_held or self._cluster.waiting_strict_writes == 0
+
+        if request.wants_mutex_token:
+            self._cluster.progress.wait_until(is_turn_over, MAX_TURN_S)
+            self.hand_over(request.sender.id)
+
+    def hand_over(self, peer_id: str) -> None:
+        """Name a peer as the holder, if this node holds the token and the peer can use it."""
+        peer = self._cluster.peers.get(peer_id)
+        if not peer or not peer.is_active or peer.is_stopping or not peer.takes_strict_writes:
+            return
+        with self.lock:
+            if self.is_held:
+                self._cluster.mutex_token = self._cluster.mutex_token.handed_to(peer_id)
+        self._cluster.progress.notify()
+
+    def begin_claim(self, lost: MutexToken) -> None:
+        """Claim a token in place of a lost one, unless a newer token has turned up meanwhile."""
+        with self.lock:
+            if self._cluster.mutex_token == lost:
+                self._cluster.mutex_token = MutexToken(lost.epoch + 1, 0, self._own_id)
+
+    def finish_claim(self) -> None:
+        """Take the token that this node has claimed, unless a peer has reported a newer one."""
+        with self.lock:
+            if self.is_claiming:
+                self._cluster.mutex_token = self._cluster.mutex_token.handed_to(self._own_id)
+        self._cluster.progress.notify()
+
+    @contextlib.contextmanager
+    def wanted(self) -> Iterator[None]:
+        """Count a strict write as waiting, so that this node's syncs ask for the token."""
+        with self.lock:
+            self._cluster.waiting_strict_writes += 1
+        try:
+            yield
+        finally:
+            with self.lock:
+                self._cluster.waiting_strict_writes -= 1
+            if self._cluster.waiting_strict_writes == 0:
+                self._cluster.progress.notify()
+
+
+class StrictWriter:
+    """Applies strict writes, and gets the token for them. Thread-safe."""
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        cluster: Cluster,
+        gossip: Membership,
+        replicator: Replication,
+        joiner: Joiner,
+        mutex: Mutex,
+        runtime: Runtime,
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._cluster = cluster
+        self._mutex = mutex
+        self._gossip = gossip
+        self._replicator = replicator
+        self._joiner = joiner
+        self._peers = cluster.peers
+        self._clock = cluster.clock
+        self._progress = cluster.progress
+        self._worker = WorkerPool(runtime.threads, "mutex", 1, self._acquire)
+
+    def commit(self, write: Write, *, deadline: float) -> Result:
+        """Wait for the token until a monotonic time, and then do what Replicator.commit() does.
+
+        Raises:
+            Rejected: The token did not come in time, a node that is needed for it is dead, or the
+                store has rejected the write. Nothing is changed.
+        """
+        if result := self._try_commit(write):
+            return result
+
+        def poll() -> bool:
+            self._worker.submit("token")
+            self._reject_if_hopeless()
+            return self._may_write()
+
+        with self._mutex.wanted():
+            while self._progress.wait_until(poll, deadline - self._clock.monotonic()):
+                if result := self._try_commit(write):
+                    return result
+        raise self._explain_timeout()
+
+    def _try_commit(self, write: Write) -> Result | None:
+        with self._mutex.lock:
+            if not self._may_write():
+                return None
+            return self._replicator.commit(write, now=self._clock.time())
+
+    def _may_write(self) -> bool:
+        """Return whether this node holds the token, and has recently checked that with a peer.
+
+        A holder that wakes up from a long hang may have been forgotten, and its token replaced.
+        """
+        if not self._mutex.is_held:
+            return False
+        peers = self._peers.current()
+        recently = self._clock.monotonic() - self._config.peer_timeout / 2
+        has_nobody_to_ask = all(peer.last_probe is Probe.FAILED for peer in peers)
+        return has_nobody_to_ask or any(peer.has_synced_since(recently) for peer in peers)
+
+    # Getting the token, on the worker thread
+
+    def _acquire(self, _job: str) -> None:
+        while self._needs_token():
+            self._try_to_acquire()
+
+    def _needs_token(self) -> bool:
+        if self._store.is_closed or self._may_write():
+            return False
+        # A claim is finished even if this node's writes have given up, since peers wait for it too.
+        return self._cluster.waiting_strict_writes > 0 or self._mutex.is_claiming
+
+    def _try_to_acquire(self) -> None:
+        token = self._cluster.mutex_token
+        if holder := self._find_holder(token):
+            self._replicator.sync_with([holder])
+        elif self._mutex.is_held:
+            self._replicator.sync_with(self._peers.reachable())  # See _may_write().
+        else:
+            self._claim(token)
+
+        def has_news() -> bool:
+            return self._cluster.mutex_token != token or self._may_write()
+
+        self._progress.wait_until(has_news, ASK_AGAIN_S)
+
+    def _find_holder(self, token: MutexToken) -> Peer | None:
+        """Return the peer that a token names, or None if it names this node or nobody who stays."""
+        peer = self._peers.get(token.holder)
+        return None if peer is None or peer.has_left else peer
+
+    def _claim(self, token: MutexToken) -> None:
+        """Make one attempt to replace a lost token, or to finish this node's earlier claim."""
+        peers = self._peers.current()
+        if self._joiner.list_seeds_out_of_reach() or not all(peer.is_reachable for peer in peers):
+            return
+        if token.holder != self._peers.own.id:
+            self._mutex.begin_claim(lost=token)
+        if not self._mutex.is_claiming:
+            return
+
+        # The member lists in the responses reveal any node that this one has not heard of. Such a
+        # node may have been handed the old token.
+        if not barriers.exchange_heartbeats(self._cluster, self._gossip, peers, CLAIM_TIMEOUT_S):
+            return
+        outcome = barriers.fetch_from(self._cluster, self._replicator, peers, CLAIM_TIMEOUT_S)
+        if not outcome.late_peers and not outcome.has_membership_changed:
+            self._mutex.finish_claim()
+
+    # Errors
+
+    def _reject_if_hopeless(self) -> None:
+        """Raise Rejected if waiting for the token cannot help."""
+        if self._store.is_closed:
+            raise Rejected(Reason.STOPPING, "this node is shutting down; use another one")
+        if self._mutex.is_held:
+            return
+
+        for peer in self._list_needed_peers():
+            if not peer.is_active:
+                problem = f"strict writes need {peer.address}, which is out of reach"
+                advice = barriers.advise_on_dead_peer(peer)
+                raise Rejected(Reason.PEERS_DEAD, f"{problem}; {advice}")
+
+        is_unclaimed = self._find_holder(self._cluster.mutex_token) is None
+        if is_unclaimed and (seeds := self._joiner.list_seeds_out_of_reach()):
+            problem = f"strict writes need {', '.join(seeds)}, which is out of reach"
+            raise Rejected(Reason.PEERS_DEAD, f"{problem}; {barriers.MISSING_SEED_ADVICE}")
+
+    def _explain_timeout(self) -> Rejected:
+        needed = self._list_needed_peers()
+        suspects = [peer for peer in needed if not peer.is_reachable] or needed
+        addresses = ", ".join(peer.address for peer in suspects) or "this node"
+        problem = f"the mutex token for strict writes did not come in time from {addresses}"
+        advice = "retry; if a node stays out of reach, restart it, or forget it once it is dead"
+        return Rejected(Reason.PEERS_LATE, f"{problem}; {advice}")
+
+    def _list_needed_peers(self) -> list[Peer]:
+        """Return the peer that holds the token or, if no peer is known to hold it, all of them."""
+        token = self._cluster.mutex_token
+        holder = self._find_holder(token)
+        return [holder] if holder and not token.is_claim else self._peers.current()
