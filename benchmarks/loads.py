@@ -7,6 +7,7 @@ import socket
 import statistics
 import subprocess
 import time
+from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -101,6 +102,36 @@ def wrk(
         raise RuntimeError(f"some requests failed:\n{output}")
     increments = count * (BATCH_SIZE if kind == "batch" else 1)
     return Result(increments / duration_us * 1e6, p99_us / 1000)
+
+
+def round_robin(nodes: list[Server], clients: int, *, query: str) -> Result:
+    """Have each client send its increments to one node after another, which wrk cannot do."""
+    latencies = []
+    with ExitStack() as stack, selectors.DefaultSelector() as selector:
+        sent_at = {}
+
+        def send_request(connections: deque[socket.socket]) -> None:
+            connections.rotate()
+            path = f"/increment/{WINDOWED_NAME % (len(latencies) % NAMES)}{query}"
+            sent_at[connections[0]] = time.perf_counter()
+            connections[0].sendall(f"POST {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode())
+
+        for client in range(clients):
+            connections: deque[socket.socket] = deque()
+            for node in nodes:
+                connections.append(stack.enter_context(socket.create_connection((HOST, node.port))))
+                selector.register(connections[-1], selectors.EVENT_READ, data=connections)
+            connections.rotate(client)
+            send_request(connections)
+        deadline = time.perf_counter() + ROUND_S
+        while time.perf_counter() < deadline:
+            for connections in (key.data for key, _ in selector.select(ROUND_S)):
+                response = connections[0].recv(4096)  # A node sends a short response in one piece.
+                if not response.startswith(b"HTTP/1.1 200"):
+                    raise RuntimeError(f"a request failed: {response!r}")
+                latencies.append(time.perf_counter() - sent_at[connections[0]])
+                send_request(connections)
+    return Result(len(latencies) / ROUND_S, percentile(latencies, 99) * 1000)
 
 
 def redis_server(*options: str) -> Server:

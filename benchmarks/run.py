@@ -52,6 +52,7 @@ def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
         BATCHES: partial(servers.batches, rounds),
         "Idempotency key": partial(servers.deduplication, rounds),
         WAITING: partial(servers.waiting_writes, rounds),
+        "Increments with max": partial(servers.limits, rounds),
         QUIET: servers.quiet_cluster,
         "Nodes": scaling.cluster_sizes,
         f"Start with {scaling.KEYS:,} keys": scaling.start_up,

@@ -22,6 +22,7 @@ from loads import (
     redis_incr,
     redis_server,
     redis_wait,
+    round_robin,
     write,
     wrk,
 )
@@ -104,6 +105,20 @@ def waiting_writes(rounds: int) -> Table:
             "Redis, WAIT 1": partial(redis_wait, primary),
             "counter-server, durable=true": partial(wrk, durable_node, query="?durable=true"),
             "Redis, appendfsync always": partial(redis_incr, durable),
+        }
+        return compare(loads, [1, 32], rounds)
+
+
+def limits(rounds: int) -> Table:
+    """Compare plain and strict increments with a limit, in a cluster of three nodes."""
+    plain = "?max=1000000000"
+    strict = f"{plain}&strict=true"
+    with run_cluster(3) as nodes:
+        create_counters(nodes)
+        loads = {
+            "Plain, at one node": partial(round_robin, nodes[:1], query=plain),
+            "Strict, at one node": partial(round_robin, nodes[:1], query=strict),
+            "Strict, round-robin": partial(round_robin, nodes, query=strict),
         }
         return compare(loads, [1, 32], rounds)
 

@@ -1,0 +1,117 @@
+"""Clients that race each other with strict writes, and the oracle for the order of those writes."""
+
+import itertools
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from tests.simulation.clients import PROBLEMS
+from tests.simulation.network import Network
+from tests.simulation.node import Node, Reply
+from tests.simulation.oracle import Id, Increment, Oracle
+
+SEATS = "seats"  # Only strict increments change this counter.
+OTHER_WRITES = ["POST /increment/other", "POST /reset/other", "DELETE /count/other"]
+STRICT_PROBLEMS = {*PROBLEMS, "out-of-bounds", "peers-dead", "peers-late"}
+
+
+class StrictWrite(NamedTuple):
+    id: Id
+    seats: int
+
+
+class StrictClients:
+    """Sends strict writes, and checks each one at the moment at which a node applies it.
+
+    Attributes:
+        history: The strict writes so far, in order, without those that crashes have lost.
+        is_promise_void: Whether a node has been forgotten while it was running.
+    """
+
+    def __init__(
+        self, network: Network, oracle: Oracle, running_nodes: Callable[[], list[Node]]
+    ) -> None:
+        self.history: list[StrictWrite] = []
+        self.is_promise_void = False
+        self._network = network
+        self._random = network.rng
+        self._oracle = oracle
+        self._running_nodes = running_nodes
+        self._order_numbers = itertools.count()
+
+    def send(self) -> None:
+        """Put a few more seats on sale, and have several callers order them at random nodes."""
+        limit = self._count_sold() + self._random.randint(0, 3)
+        for _ in range(self._random.randint(2, 5)):
+            key = f"order-{next(self._order_numbers)}"
+            order = partial(self._order, key, self._network.true_time(), limit)
+            for _attempt in range(self._random.choice((1, 1, 2))):
+                self._start(order)
+        self._start(partial(self._write_other, self._random.choice(OTHER_WRITES)))
+
+    def _start(self, send: Callable[[Node], None]) -> None:
+        if nodes := self._running_nodes():
+            node = self._random.choice(nodes)
+            delay_s = self._random.choice((0, self._random.uniform(0, 10 * self._network.delay_s)))
+            self._network.spawn(node, partial(send, node), delay_s)
+
+    def _order(self, key: str, sent_at: float, limit: int, node: Node) -> None:
+        def record(write_id: Id) -> None:
+            self._oracle.copies[SEATS][key].append(Increment(write_id, 0, 1))
+            self._append(node, StrictWrite(write_id, seats=1))
+            assert self._count_sold() <= limit or self.is_promise_void, "a limit was exceeded"
+
+        body = {SEATS: {"max": limit}}
+        reply = self._request(node, "POST /increments", record, body, key, sent_at)
+        if reply.status == 409:
+            assert self._oracle.add_up(SEATS, node.store.vector())[0] >= limit, "a seat was free"
+
+    def _write_other(self, request_line: str, node: Node) -> None:
+        self._request(node, request_line, lambda id: self._append(node, StrictWrite(id, seats=0)))
+
+    def _request(self, node: Node, line: str, record: Callable[[Id], None], *rest: object) -> Reply:
+        """Send a strict write, and check that its response says truthfully what became of it."""
+        applied = []
+
+        def on_write(uuid: str, is_replay: bool) -> None:
+            applied.append(Id.parse(uuid))
+            if not is_replay:
+                record(applied[0])
+
+        timeout_s = self._random.choice((0.5, 5, 20))
+        reply = node.handle(f"{line}?strict=true&timeout={timeout_s}", *rest, on_write=on_write)
+        if reply.status not in (200, 202):
+            assert reply.problem in STRICT_PROBLEMS
+            assert not applied, "a rejected write has counted"
+        elif reply.status == 200 and not reply.body.get("durable"):
+            nodes = self._network.processes.values()  # one may have crashed since it acknowledged
+            copies = [each for each in nodes if applied[0].is_in(each.store.vector())]
+            assert len(copies) >= 2, "a confirmed strict write has a single copy"
+        return reply
+
+    def _append(self, node: Node, write: StrictWrite) -> None:
+        self.drop_lost_writes()
+        vector = node.store.vector()
+        has_seen_all = all(earlier.id.is_in(vector) for earlier in self.history)
+        self.history.append(write)
+        assert has_seen_all or self.is_promise_void, "a strict write has missed an earlier one"
+
+    def drop_lost_writes(self) -> None:
+        """Forget the writes that no member has. A backup may bring one back, out of its turn."""
+        members = [node for node in self._network.alive() if not node.peers.own.has_left]
+        vectors = [node.store.vector() for node in members]
+        self.history = [write for write in self.history if any(map(write.id.is_in, vectors))]
+
+    def _count_sold(self) -> int:
+        return sum(write.seats for write in self.history)
+
+    def check(self, node: Node) -> None:
+        """Assert that a node has counted only the orders that were reported as applied."""
+        expected = self._oracle.add_up(SEATS, node.store.vector())[0]
+        assert node.count(SEATS) == expected, "a wrong count: seats"
+
+    def check_recovered(self) -> None:
+        """Assert that every node of a healthy cluster takes strict writes."""
+        for node in self._network.alive():
+            reply = node.request("POST /increment/other?strict=true&timeout=60")
+            assert reply.status == 200, f"strict writes have not recovered: {reply.body}"
