@@ -25,14 +25,13 @@ class StrictClients:
 
     Attributes:
         history: The strict writes so far, in order, without those that crashes have lost.
-        is_promise_void: Whether a node has been forgotten while it was running.
     """
 
     def __init__(
         self, network: Network, oracle: Oracle, running_nodes: Callable[[], list[Node]]
     ) -> None:
         self.history: list[StrictWrite] = []
-        self.is_promise_void = False
+        self._violations: list[str] = []  # An assertion inside a handler would become a 500.
         self._network = network
         self._random = network.rng
         self._oracle = oracle
@@ -59,7 +58,8 @@ class StrictClients:
         def record(write_id: Id) -> None:
             self._oracle.copies[SEATS][key].append(Increment(write_id, 0, 1))
             self._append(node, StrictWrite(write_id, seats=1))
-            assert self._count_sold() <= limit or self.is_promise_void, "a limit was exceeded"
+            if self._count_sold() > limit:
+                self._violations.append("a limit was exceeded")
 
         body = {SEATS: {"max": limit}}
         reply = self._request(node, "POST /increments", record, body, key, sent_at)
@@ -92,9 +92,9 @@ class StrictClients:
     def _append(self, node: Node, write: StrictWrite) -> None:
         self.drop_lost_writes()
         vector = node.store.vector()
-        has_seen_all = all(earlier.id.is_in(vector) for earlier in self.history)
+        if not all(earlier.id.is_in(vector) for earlier in self.history):
+            self._violations.append("a strict write has missed an earlier one")
         self.history.append(write)
-        assert has_seen_all or self.is_promise_void, "a strict write has missed an earlier one"
 
     def drop_lost_writes(self) -> None:
         """Forget the writes that no member has. A backup may bring one back, out of its turn."""
@@ -106,7 +106,8 @@ class StrictClients:
         return sum(write.seats for write in self.history)
 
     def check(self, node: Node) -> None:
-        """Assert that a node has counted only the orders that were reported as applied."""
+        """Assert that all writes took their turn, and that a node has counted no other orders."""
+        assert not self._violations, self._violations[0]
         expected = self._oracle.add_up(SEATS, node.store.vector())[0]
         assert node.count(SEATS) == expected, "a wrong count: seats"
 

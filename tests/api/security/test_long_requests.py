@@ -4,6 +4,7 @@ import contextlib
 
 import pytest
 
+from counter.node.mutex import Mutex
 from tests.api.callers import bearer
 from tests.helpers import Client, connect, wait_until
 
@@ -25,9 +26,12 @@ def node(start_with_tokens, monkeypatch):
         f"GET /count/acme/calls?after={UNKNOWN_ID}",
         f"GET /sum?after={UNKNOWN_ID}",
         "POST /increment/acme/calls?acks=2",
+        "POST /increment/acme/calls?strict=true",
     ],
 )
-def test_a_flood_takes_only_the_callers_share(node, line, token, share):
+def test_a_flood_takes_only_the_callers_share(node, line, token, share, monkeypatch):
+    monkeypatch.setattr(Mutex, "is_held", False)  # Strict writes never get their turn.
+
     def count_refusals():
         responses = node.app.monitor.count_responses()
         return sum(total for (_route, status), total in responses.items() if status == 503)

@@ -1,0 +1,358 @@
+"""A limit among strict writes holds at any node, through restarts, crashes and partitions."""
+
+import pytest
+
+from counter.cluster import messages
+from counter.cluster.protocol import HEARTBEAT, SYNC, MutexToken
+from tests.simulation.network import NEVER
+from tests.simulation.scheduler import Process
+from tests.simulation.test_resets import both_ways, intercept_syncs
+
+ADDRESSES = ["h1:1", "h2:1", "h3:1"]
+UNTIL_DEAD_S = 7.0  # --peer-timeout, and the time for a sweep to notice
+several_seeds = pytest.mark.parametrize("network", range(3), indirect=True)
+
+
+def sell(node, seats=1000, timeout_s=5, key=""):
+    """Order one of so many seats with a strict write, and return the response."""
+    return node.request(f"POST /increment/a?max={seats}&strict=true&timeout={timeout_s}", key=key)
+
+
+def start_cluster(network, size):
+    addresses = [f"h{number}:1" for number in range(1, size + 1)]
+    nodes = [network.start(address, addresses) for address in addresses]
+    network.wait_until(network.is_healthy)
+    return nodes
+
+
+def forget(network, dead, *, at):
+    network.run(UNTIL_DEAD_S)
+    assert at.request(f"POST /peers/{dead.id}/forget").status == 200
+    network.run(2)
+
+
+def start_callers(network, number, pause_s):
+    """Start callers that keep ordering at random nodes. Return a list that gets their responses."""
+    replies = []
+
+    def call():
+        while True:
+            network.sleep(network.rng.uniform(0, 2 * pause_s))
+            node = network.rng.choice(network.alive())
+            replies.append(node.handle("POST /increment/a?strict=true"))
+
+    for _ in range(number):
+        network.spawn(Process(), call)
+    return replies
+
+
+def assert_each_saw_all_earlier_ones(replies):
+    counts = [reply.body["count"] for reply in replies if reply.status in (200, 202)]
+    assert len(set(counts)) == len(counts) > 20
+
+
+def make_holder(node):
+    """Sell one seat at a node, so that it holds the token and every peer knows that."""
+    assert sell(node).status == 200
+    node.network.run(2)
+    return node
+
+
+# A healthy cluster
+
+
+def test_callers_at_different_nodes_get_exactly_the_limit(trio):
+    assert [sell(node, seats=4).status for node in trio * 2] == [200, 200, 200, 200, 409, 409]
+
+
+def test_a_retry_at_another_node_is_replayed_although_the_limit_is_reached(trio):
+    replies = [sell(node, seats=1, key="order-1") for node in trio]
+    assert [(reply.status, reply.body["count"]) for reply in replies] == [(200, 1)] * 3
+
+
+@several_seeds
+@pytest.mark.parametrize("size", [3, 12])
+def test_nodes_that_all_begin_at_once_take_turns_and_none_starves(network, size):
+    start_cluster(network, size)
+    replies = start_callers(network, 24, pause_s=0.01)
+    network.run(6)
+    assert {reply.status for reply in replies} == {200}
+    assert_each_saw_all_earlier_ones(replies)
+
+
+@several_seeds
+def test_lost_and_repeated_messages_do_no_harm(network, trio):
+    network.loss = 0.02
+    network.duplication = 0.5
+    replies = start_callers(network, 6, pause_s=0.05)
+    network.run(60)
+    assert_each_saw_all_earlier_ones(replies)
+
+
+def test_a_node_does_not_take_the_token_before_it_has_the_earlier_writes(network, trio):
+    holder = make_holder(trio[0])
+    failing = intercept_syncs(trio)
+    failing |= both_ways(holder, trio[1]) | both_ways(holder, trio[2])
+    assert sell(holder, seats=2, timeout_s=0.1).status == 202
+    holder.app.mutex.hand_over(trio[1].id)  # Only heartbeats can bring this news.
+    assert sell(trio[1], seats=2, timeout_s=9).status == 504
+    failing.clear()
+    assert sell(trio[1], seats=2, timeout_s=9).status == 409
+
+
+def test_a_cluster_without_strict_writes_never_claims_a_token(network, trio):
+    trio[0].request("POST /increment/a?max=5&acks=2")
+    network.run(10)
+    assert {node.app.cluster.mutex_token for node in trio} == {MutexToken()}
+
+
+# The second copy
+
+
+def test_a_confirmed_write_survives_the_crash_of_its_node(network, trio):
+    holder = make_holder(trio[0])
+    network.partition([holder.address])
+    assert sell(holder, seats=2).status == 202
+    network.heal()
+    network.wait_until(network.is_healthy)
+    assert sell(holder, seats=3).status == 200
+
+    network.kill(holder.address)
+    network.wait_until(network.start(holder.address, ADDRESSES).has_joined)
+    assert sell(trio[1], seats=3).status == 409
+
+
+def test_the_timeout_covers_both_the_turn_and_the_second_copy(network):
+    first, second = start_cluster(network, 2)
+    assert sell(first).status == 200
+    network.delay_s = 0.6  # A round trip takes at least 0.6 seconds, and this write needs two.
+    began_at = network.now
+    assert sell(second, timeout_s=1.5).status == 202
+    assert network.now - began_at == pytest.approx(1.5, abs=0.01)
+
+
+# A holder that is out of reach
+
+
+def test_a_silent_holder_keeps_the_token(network, trio):
+    holder = make_holder(trio[0])
+    holder.paused_until = network.now + 600
+    late = sell(trio[1], timeout_s=1)
+    assert (late.status, late.problem) == (504, "peers-late")
+    assert "h1:1" in late.body["detail"]
+
+    network.run(500)
+    began_at = network.now
+    dead = sell(trio[1])
+    assert (dead.status, dead.problem) == (504, "peers-dead")
+    assert "run `counter forget h1:1`" in dead.body["detail"]
+    assert network.now - began_at < 0.01
+
+    network.run(110)
+    assert sell(trio[1]).body["count"] == 2
+
+
+def test_plain_writes_go_on_while_strict_writes_wait(network, trio):
+    holder = make_holder(trio[0])
+    holder.paused_until = NEVER
+    start_callers(network, 20, pause_s=0.01)
+    network.run(1)
+    assert trio[1].request("POST /increment/b?max=1&acks=2&timeout=0.5").status == 200
+
+
+def test_forgetting_the_holder_restores_strict_writes(network, trio):
+    holder = make_holder(trio[0])
+    network.kill(holder.address)
+    forget(network, holder, at=trio[1])
+    assert [sell(node, seats=2).status for node in trio[1:]] == [200, 409]
+
+
+def test_a_holder_that_was_forgotten_during_a_hang_sells_nothing_more(network, trio):
+    holder = make_holder(trio[0])
+    holder.paused_until = network.now + 60
+    forget(network, holder, at=trio[1])
+    assert sell(trio[1], seats=2).status == 200
+    assert sell(holder, seats=2).status in (409, 504)  # This waits for the end of the hang.
+    network.wait_until(network.is_healthy)
+    assert holder.count() == 2
+
+
+def test_a_holder_that_restarts_brings_back_what_only_its_file_has(network, disks, trio):
+    holder = make_holder(trio[0])
+    network.partition([holder.address])
+    assert sell(holder, seats=2).status == 202
+    network.kill(holder.address)
+    network.heal()
+    network.start(holder.address, ADDRESSES, holder.release_file())
+    network.wait_until(lambda: trio[1].peers.has_left(holder.id), step_s=0.001)
+    assert sell(trio[1], seats=2).status == 409
+
+
+# Other nodes that are out of reach
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_the_loss_of_a_former_holder_stops_nothing(network, trio, is_frozen):
+    holder = make_holder(trio[0])
+    assert sell(trio[1]).status == 200
+    holder.alive = is_frozen
+    holder.paused_until = NEVER
+    assert [sell(node).status for node in (trio[2], trio[1])] == [200, 200]
+    network.run(UNTIL_DEAD_S)
+    assert [sell(node).status for node in (trio[2], trio[1])] == [200, 200]
+
+
+def test_a_holder_whose_only_peer_is_dead_counts_but_cannot_confirm(network):
+    first, second = start_cluster(network, 2)
+    assert sell(first).status == 200
+    network.kill(second.address)
+    network.run(UNTIL_DEAD_S)
+    assert sell(first).status == 202
+
+
+# Restarts
+
+
+@several_seeds
+def test_a_rolling_restart_needs_no_operator(network, trio):
+    replies = start_callers(network, 6, pause_s=0.02)
+    for address in ADDRESSES * 2:
+        network.run(0.5)
+        network.shut_down(address)
+        network.wait_until(network.start(address, ADDRESSES).has_joined)
+    assert {reply.status for reply in replies} <= {200, 503}
+    assert_each_saw_all_earlier_ones(replies)
+
+
+def test_a_holder_that_stops_passes_the_token_on_although_another_node_is_dead(network):
+    first, second, third, fourth = start_cluster(network, 4)
+    assert sell(first).status == 200
+    network.kill(second.address)
+    network.run(UNTIL_DEAD_S)
+    network.shut_down(first.address)
+    assert [sell(node, seats=2).status for node in (third, fourth)] == [200, 409]
+
+
+def test_a_stopping_node_sends_its_waiting_callers_elsewhere(network, trio):
+    holder = make_holder(trio[0])
+    holder.paused_until = NEVER
+    network.spawn(Process(), trio[1].stop, delay_s=1)
+    assert sell(trio[1]).problem == "stopping"
+
+
+# Claims
+
+
+def test_neither_side_of_a_partition_can_claim_the_first_token(network, trio):
+    network.partition(["h1:1"])
+    assert [sell(node).status for node in trio] == [504, 504, 504]
+    assert "strict writes need h1:1" in sell(trio[1]).body["detail"]
+    network.heal()
+    network.run(UNTIL_DEAD_S)
+    assert [sell(node, seats=1).status for node in trio] == [200, 409, 409]
+
+
+def crash_after_a_sale_that_one_peer_has(network):
+    """Sell both seats, and lose the holder. The second sale is then on a node that cannot sync."""
+    holder, with_copy, claimant, other = nodes = start_cluster(network, 4)
+    make_holder(holder)
+    failing = intercept_syncs(nodes)
+    for node in holder, with_copy:
+        failing |= both_ways(node, claimant) | both_ways(node, other)
+    assert sell(holder, seats=2).status == 200
+    network.kill(holder.address)
+    forget(network, holder, at=claimant)
+    return with_copy, claimant, other, failing
+
+
+def test_a_claim_waits_for_the_writes_of_every_peer(network):
+    _, claimant, _, failing = crash_after_a_sale_that_one_peer_has(network)
+    assert sell(claimant, seats=2, timeout_s=20).status == 504
+    failing.clear()
+    assert sell(claimant, seats=2, timeout_s=20).status == 409
+
+
+def test_a_claim_follows_the_writes_of_a_peer_that_leaves_meanwhile(network):
+    leaving, claimant, staying, failing = crash_after_a_sale_that_one_peer_has(network)
+
+    def leave():
+        """Give the sale to a node that has already responded to the claim, and leave."""
+        failing.difference_update(both_ways(leaving, staying))
+        failing.update(both_ways(claimant, staying))
+        leaving.app.replicator.sync(staying.id)
+        leaving.peers.renew_entry(has_left=True)
+        leaving.app.gossip.send_heartbeats(leaving.peers.reachable())
+
+    network.spawn(leaving, leave, delay_s=1)
+    assert sell(claimant, seats=2).status == 504
+
+
+def test_a_node_that_has_not_found_its_seed_claims_no_token(network):
+    node = network.start("h2:1", seeds=["h1:1"])
+    network.wait_until(node.has_joined, timeout_s=60)
+    reply = sell(node)
+    assert reply.status == 504
+    assert "h1:1" in reply.body["detail"] and "--peers" in reply.body["detail"]
+    assert node.count() == 0
+
+
+def test_a_claim_does_not_overlook_a_holder_that_has_only_just_joined(network, trio):
+    """The third node hears of the token in a sync, before any heartbeat has listed the new node."""
+    holder = make_holder(trio[0])
+    unaware = trio[2]
+    network.cut_links |= both_ways("h4:1", unaware.address)
+    unaware.app.gossip.merge = lambda members: []
+    newcomer = network.start("h4:1", [holder.address])
+    network.wait_until(newcomer.has_joined)
+    assert sell(newcomer).status == 200
+    network.wait_until(lambda: unaware.app.cluster.mutex_token.holder == newcomer.id)
+
+    del unaware.app.gossip.merge
+    assert sell(unaware).status == 504
+
+
+def test_a_delayed_handover_does_not_outrank_a_later_claim(network, trio):
+    holder = make_holder(trio[0])
+    holder.app.mutex.hand_over(trio[1].id)
+    delayed = messages.new_sync(holder.app.cluster, holder.store, trio[1].peers.own, since={})
+    network.kill(holder.address)
+    network.wait_until(network.start(holder.address, ADDRESSES).has_joined)
+    network.run(2)
+    assert sell(trio[2], seats=2).status == 200
+    trio[1].app.mutex.observe(delayed)
+    assert not trio[1].app.mutex.is_held
+    assert trio[2].app.mutex.is_held
+
+
+# Other versions, and bad messages
+
+
+def test_a_node_of_version_4_2_is_never_given_the_token(network, monkeypatch):
+    def transmit_as_old_version(message):
+        """Version 4.2 neither sends nor reads the token."""
+        is_old = "h2:1" == message.sender.address
+        return transmit(message._replace(mutex_token=None) if is_old else message)
+
+    transmit = network._transmit
+    monkeypatch.setattr(network, "_transmit", transmit_as_old_version)
+    first, old, third = start_cluster(network, 3)
+    monkeypatch.setattr(old.app.mutex, "observe", lambda message: None)
+
+    assert [sell(node).status for node in (third, first)] == [200, 200]
+    network.cut_links.add((first.address, third.address))  # So the old node is the successor.
+    network.run(UNTIL_DEAD_S)
+    network.shut_down(first.address)
+    network.run(2)
+    assert [sell(third, seats=3).status for _ in range(2)] == [200, 409]
+
+
+@pytest.mark.parametrize("path", [HEARTBEAT, SYNC])
+@pytest.mark.parametrize("epoch, handovers", [(2**62 - 1, 0), (1, 2**62 - 1)])
+def test_an_absurd_token_is_refused(network, trio, caplog, path, epoch, handovers):
+    holder = make_holder(trio[0])
+    message = messages.new_pull(trio[1].app.cluster, trio[1].store, trio[1].peers.get(holder.id))
+    absurd = message._replace(mutex_token=MutexToken(epoch, handovers, trio[1].id))
+    network.spawn(holder, lambda: holder.handle_peer(path, absurd))
+    network.run(1)
+    assert "refused an absurd mutex token: addr=h2:1" in caplog.text
+    assert holder.app.mutex.is_held
