@@ -323,3 +323,28 @@ def test_a_customers_token_cannot_make_a_partial_invoice(connect, tmp_path):
         assert meter.usage("acme", at=NOW) == {}
         with pytest.raises(Refused, match="only part of tokens/"):
             meter.usage(at=NOW)
+
+
+def test_orders_at_different_nodes_cannot_spend_the_same_credit(meter, servers, connect):
+    meters = [Meter(connect(url, token=TOKEN), "tokens") for url in servers]
+
+    def spend(number):
+        with contextlib.suppress(OutOfBounds):
+            return meters[number % len(meters)].spend_credit(number, "acme", 30, time=NOW)
+
+    meter.add_credit("payment-1", "acme", 100, time=NOW, strict=True)
+    with ThreadPoolExecutor(6) as pool:
+        balances = [balance for balance in pool.map(spend, range(12)) if balance is not None]
+    assert sorted(balances) == [10, 40, 70]
+
+
+def test_an_order_is_paid_once_and_may_share_its_id_with_a_payment_and_an_event(meter):
+    meter.add_credit("7", "acme", 100, time=NOW, strict=True)
+    assert meter.spend_credit("7", "acme", 100, time=NOW) == 0
+    assert meter.spend_credit("7", "acme", 100, time=NOW) == 0
+    assert meter.record("7", "acme", 5, time=NOW, dimensions={"model": "small"}).total == 5
+
+
+def test_spending_cannot_add_credit(meter):
+    with pytest.raises(ValueError, match="add_credit"):
+        meter.spend_credit("order-1", "acme", -30, time=NOW)
