@@ -22,6 +22,16 @@ def test_a_stray_node_is_named(shared_node, shared_cluster, connect, read):
         assert shared_node in str(caught.value)
 
 
+def test_a_strict_write_is_refused_while_a_stray_node_could_admit_the_limit_again(
+    shared_node, shared_cluster, connect
+):
+    counters = connect(shared_node, *shared_cluster)
+    for _ in range(2):
+        with pytest.raises(Refused, match="check --peers"):
+            counters.increment("discovery/seats", max=1, strict=True)
+    assert counters.count("discovery/seats") == 0
+
+
 @pytest.mark.parametrize("read", READS)
 def test_a_retired_node_or_a_second_url_is_no_stray(shared_node, connect, read):
     second_url = shared_node.replace("127.0.0.1", "localhost")

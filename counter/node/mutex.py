@@ -46,7 +46,7 @@ from counter.store.store import Store
 log = logging.getLogger("counter.mutex")
 
 ASK_AGAIN_S = 0.1
-MAX_TURN_S = 0.1  # Once a peer has asked, the holder's own waiting writes get this long to finish.
+MAX_HANDOVER_DELAY_S = 0.1  # A peer that asks waits this long for the holder's own waiting writes.
 CLAIM_TIMEOUT_S = 5.0  # for each step of one attempt
 
 
@@ -68,8 +68,7 @@ class Mutex:
     @property
     def is_held(self) -> bool:
         """Whether this node holds the token."""
-        token = self._cluster.mutex_token
-        return token.holder == self._own_id and not token.is_claim
+        return self._cluster.mutex_token.is_held_by(self._own_id)
 
     @property
     def is_claiming(self) -> bool:
@@ -78,7 +77,7 @@ class Mutex:
         return token.holder == self._own_id and token.is_claim
 
     def observe(self, message: Message) -> None:
-        """Adopt the token in a peer's message, if it is newer. Merge the message's rows first."""
+        """Adopt the token in a peer's message if it is newer. Call this after merging its rows."""
         token = message.mutex_token
         if token is None or token <= self._cluster.mutex_token:
             return
@@ -96,11 +95,11 @@ class Mutex:
     def serve(self, request: Message) -> None:
         """Hand the token to the sender of a sync, if it wants the token and this node holds it."""
 
-        def is_turn_over() -> bool:
+        def is_done_with_token() -> bool:
             return not self.is_held or self._cluster.waiting_strict_writes == 0
 
         if request.wants_mutex_token:
-            self._cluster.progress.wait_until(is_turn_over, MAX_TURN_S)
+            self._cluster.progress.wait_until(is_done_with_token, MAX_HANDOVER_DELAY_S)
             self.hand_over(request.sender.id)
 
     def hand_over(self, peer_id: str) -> None:
@@ -114,9 +113,9 @@ class Mutex:
         self._cluster.progress.notify()
 
     def begin_claim(self, lost: MutexToken) -> None:
-        """Claim a token in place of a lost one, unless a newer token has turned up meanwhile."""
+        """Claim a token in place of a lost one, unless that is done or a newer one has arrived."""
         with self.lock:
-            if self._cluster.mutex_token == lost:
+            if self._cluster.mutex_token == lost and not self.is_claiming:
                 self._cluster.mutex_token = MutexToken(lost.epoch + 1, 0, self._own_id)
 
     def finish_claim(self) -> None:
@@ -176,15 +175,16 @@ class StrictWriter:
         if result := self._try_commit(write):
             return result
 
-        def poll() -> bool:
-            self._worker.submit("token")
-            self._reject_if_hopeless()
-            return self._may_write()
+        def is_wait_over() -> bool:
+            self._worker.submit("token")  # The token may have come and gone since the last call.
+            return self._may_write() or self._find_obstacle() is not None
 
         with self._mutex.wanted():
-            while self._progress.wait_until(poll, deadline - self._clock.monotonic()):
+            while self._progress.wait_until(is_wait_over, deadline - self._clock.monotonic()):
                 if result := self._try_commit(write):
                     return result
+                if obstacle := self._find_obstacle():
+                    raise obstacle
         raise self._explain_timeout()
 
     def _try_commit(self, write: Write) -> Result | None:
@@ -194,16 +194,19 @@ class StrictWriter:
             return self._replicator.commit(write, now=self._clock.time())
 
     def _may_write(self) -> bool:
-        """Return whether this node holds the token, and has recently checked that with a peer.
+        return self._mutex.is_held and self._is_in_touch()
 
-        A holder that wakes up from a long hang may have been forgotten, and its token replaced.
+    def _is_in_touch(self) -> bool:
+        """Return whether this node has synced with a peer recently, or need not do so.
+
+        A holder that has hung or been cut off may have been forgotten, and its token replaced. A
+        sync would reveal that. But the failure of a node's only peer must not stop the node.
         """
-        if not self._mutex.is_held:
-            return False
         peers = self._peers.current()
+        if not peers or (len(peers) == 1 and peers[0].last_probe is Probe.FAILED):
+            return True
         recently = self._clock.monotonic() - self._config.peer_timeout / 2
-        has_nobody_to_ask = all(peer.last_probe is Probe.FAILED for peer in peers)
-        return has_nobody_to_ask or any(peer.has_synced_since(recently) for peer in peers)
+        return any(peer.has_synced_since(recently) for peer in peers)
 
     # Getting the token, on the worker thread
 
@@ -219,10 +222,10 @@ class StrictWriter:
 
     def _try_to_acquire(self) -> None:
         token = self._cluster.mutex_token
-        if holder := self._find_holder(token):
-            self._replicator.sync_with([holder])
-        elif self._mutex.is_held:
-            self._replicator.sync_with(self._peers.reachable())  # See _may_write().
+        if self._mutex.is_held:
+            self._replicator.sync_with(self._peers.reachable())  # See _is_in_touch().
+        elif peer := self._find_peer(token.holder):
+            self._replicator.sync_with([peer])
         else:
             self._claim(token)
 
@@ -231,9 +234,9 @@ class StrictWriter:
 
         self._progress.wait_until(has_news, ASK_AGAIN_S)
 
-    def _find_holder(self, token: MutexToken) -> Peer | None:
-        """Return the peer that a token names, or None if it names this node or nobody who stays."""
-        peer = self._peers.get(token.holder)
+    def _find_peer(self, node_id: str) -> Peer | None:
+        """Return the peer with an id, or None if there is no such peer or it has left."""
+        peer = self._peers.get(node_id)
         return None if peer is None or peer.has_left else peer
 
     def _claim(self, token: MutexToken) -> None:
@@ -241,10 +244,9 @@ class StrictWriter:
         peers = self._peers.current()
         if self._joiner.list_seeds_out_of_reach() or not all(peer.is_reachable for peer in peers):
             return
-        if token.holder != self._peers.own.id:
-            self._mutex.begin_claim(lost=token)
+        self._mutex.begin_claim(lost=token)
         if not self._mutex.is_claiming:
-            return
+            return  # Another node has been quicker.
 
         # The member lists in the responses reveal any node that this one has not heard of. Such a
         # node may have been handed the old token.
@@ -256,34 +258,36 @@ class StrictWriter:
 
     # Errors
 
-    def _reject_if_hopeless(self) -> None:
-        """Raise Rejected if waiting for the token cannot help."""
+    def _find_obstacle(self) -> Rejected | None:
+        """Return the error for a waiting write if waiting any longer cannot help, and else None."""
         if self._store.is_closed:
-            raise Rejected(Reason.STOPPING, "this node is shutting down; use another one")
-        if self._mutex.is_held:
-            return
+            return Rejected(Reason.STOPPING, "this node is shutting down; use another one")
 
-        for peer in self._list_needed_peers():
+        token = self._cluster.mutex_token
+        if token.is_held_by(self._peers.own.id) and self._peers.active():
+            return None  # A sync with any one of them will do.
+        for peer in self._list_needed_peers(token):
             if not peer.is_active:
-                problem = f"strict writes need {peer.address}, which is out of reach"
-                advice = barriers.advise_on_dead_peer(peer)
-                raise Rejected(Reason.PEERS_DEAD, f"{problem}; {advice}")
-
-        is_unclaimed = self._find_holder(self._cluster.mutex_token) is None
-        if is_unclaimed and (seeds := self._joiner.list_seeds_out_of_reach()):
-            problem = f"strict writes need {', '.join(seeds)}, which is out of reach"
-            raise Rejected(Reason.PEERS_DEAD, f"{problem}; {barriers.MISSING_SEED_ADVICE}")
+                return _out_of_reach(peer.address, barriers.advise_on_dead_peer(peer))
+        must_claim = self._find_peer(token.holder) is None
+        if must_claim and (seeds := self._joiner.list_seeds_out_of_reach()):
+            return _out_of_reach(seeds[0], barriers.MISSING_SEED_ADVICE)
+        return None
 
     def _explain_timeout(self) -> Rejected:
-        needed = self._list_needed_peers()
+        needed = self._list_needed_peers(self._cluster.mutex_token)
         suspects = [peer for peer in needed if not peer.is_reachable] or needed
-        addresses = ", ".join(peer.address for peer in suspects) or "this node"
-        problem = f"the mutex token for strict writes did not come in time from {addresses}"
+        addresses = ", ".join(peer.address for peer in suspects)
+        problem = f"this strict write has timed out waiting for {addresses or 'its turn'}"
         advice = "retry; if a node stays out of reach, restart it, or forget it once it is dead"
         return Rejected(Reason.PEERS_LATE, f"{problem}; {advice}")
 
-    def _list_needed_peers(self) -> list[Peer]:
+    def _list_needed_peers(self, token: MutexToken) -> list[Peer]:
         """Return the peer that holds the token or, if no peer is known to hold it, all of them."""
-        token = self._cluster.mutex_token
-        holder = self._find_holder(token)
+        holder = self._find_peer(token.holder)
         return [holder] if holder and not token.is_claim else self._peers.current()
+
+
+def _out_of_reach(address: str, advice: str) -> Rejected:
+    problem = f"strict writes need {address}, which is out of reach"
+    return Rejected(Reason.PEERS_DEAD, f"{problem}; {advice}")

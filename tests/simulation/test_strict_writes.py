@@ -54,7 +54,7 @@ def assert_each_saw_all_earlier_ones(replies):
 def make_holder(node):
     """Sell one seat at a node, so that it holds the token and every peer knows that."""
     assert sell(node).status == 200
-    node.network.run(2)
+    node.network.run(1)
     return node
 
 
@@ -173,6 +173,18 @@ def test_a_holder_that_was_forgotten_during_a_hang_sells_nothing_more(network, t
     forget(network, holder, at=trio[1])
     assert sell(trio[1], seats=2).status == 200
     assert sell(holder, seats=2).status in (409, 504)  # This waits for the end of the hang.
+    network.wait_until(network.is_healthy)
+    assert holder.count() == 2
+
+
+def test_a_holder_that_is_cut_off_from_all_others_stops_selling(network, trio):
+    holder = make_holder(trio[0])
+    network.partition([holder.address])
+    forget(network, holder, at=trio[1])
+    assert sell(trio[1], seats=2).status == 200
+    assert sell(holder, seats=2).problem == "peers-dead"
+    network.heal()
+    assert sell(holder, seats=2).status in (409, 504)
     network.wait_until(network.is_healthy)
     assert holder.count() == 2
 
