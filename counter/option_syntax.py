@@ -10,6 +10,11 @@ from counter.model.retention import Rule
 from counter.model.windows import Calendar
 from counter.process.system import MAX_PORT, join_address, split_address
 
+# A URL may have a client's access token, which a node neither needs nor may log.
+CREDENTIALS = re.compile("(?<=://).*@")
+SEED_URL = re.compile(r"(?P<scheme>https?)://(?:.*@)?(?P<host>[^/]+?)(?::(?P<port>[0-9]+))?/?")
+DEFAULT_PORTS = {"http": 80, "https": 443}
+
 
 @dataclass(frozen=True)
 class Syntax:
@@ -33,7 +38,8 @@ class Syntax:
         try:
             return self.parse(text)
         except ValueError as error:
-            raise argparse.ArgumentTypeError(f"cannot use {text!r}: {error}") from None
+            shown = CREDENTIALS.sub("", text)
+            raise argparse.ArgumentTypeError(f"cannot use {shown!r}: {error}") from None
 
     def parse_list(self, text: str) -> list[Any]:
         """Parse a comma-separated list of values, ignoring empty items."""
@@ -88,6 +94,19 @@ def _normalize_address(text: str) -> str:
     return join_address(host, port)
 
 
+def _normalize_seed(text: str) -> str:
+    """Return HOST:PORT, or SCHEME://HOST:PORT for a URL such as those in COUNTER_SERVERS."""
+    if "://" not in text:
+        return _normalize_address(text)
+
+    url = SEED_URL.fullmatch(text.lower())
+    if url is None:
+        raise ValueError("expected HOST:PORT, or a URL with http or https and without a path")
+    port = url["port"] or DEFAULT_PORTS[url["scheme"]]
+    address = _normalize_address(f"{url['host']}:{port}")
+    return f"{url['scheme']}://{address}"
+
+
 def _validate_keep_rule(text: str) -> str:
     """Return a --keep rule unchanged if it is valid. Nodes exchange their rules as text."""
     Rule.parse(text)
@@ -108,6 +127,7 @@ SWITCH = Syntax("BOOLEAN", _parse_switch)
 NAME = Syntax("NAME", str)
 FILE = Syntax("FILE", str)
 ADDRESS = Syntax("HOST:PORT", _normalize_address)
+SEED = Syntax("HOST:PORT", _normalize_seed)
 RULE = Syntax("[PREFIX]@WIDTH=N", _validate_keep_rule)
 ZONE = Syntax("ZONE", _validate_time_zone)
 

@@ -139,3 +139,29 @@ def test_tokens_in_a_cluster_need_a_secret(capsys):
 def test_invalid_addresses_are_rejected(text):
     with pytest.raises(ValueError):
         split_address(text)
+
+
+@pytest.mark.parametrize(
+    "arguments, seeds",
+    [
+        ("--peers http://Box1:8080/,box2:8080", ["box1:8080", "box2:8080"]),
+        ("--peers http://:TOKEN@[::1]:8080,http://[::1]", ["[::1]:8080", "[::1]:80"]),
+        ("--peers https://box1:8080,https://box2 --tls-cert pem", ["box1:8080", "box2:443"]),
+    ],
+)
+def test_peers_may_be_the_urls_that_clients_use(arguments, seeds):
+    assert parse_arguments(arguments.split()).peers == seeds
+
+
+@pytest.mark.parametrize(
+    "arguments, message",
+    [
+        ("--peers https://box1:8080", "needs --tls-cert"),
+        ("--peers http://box1:8080 --tls-cert pem", "needs --peers with https://"),
+        ("--peers http://:TOKEN@proxy/counter", "cannot use 'http://proxy/counter'"),
+    ],
+)
+def test_a_url_that_does_not_fit_is_refused(arguments, message, capsys):
+    with pytest.raises(SystemExit):
+        parse_arguments(arguments.split())
+    assert message in capsys.readouterr().err
