@@ -111,3 +111,12 @@ def test_late_event_counts_in_its_own_window(counters, name):
     counters.increment(name, 2, at=start - timedelta(microseconds=1))
     counters.increment_many({name: 3}, at=start.timestamp())
     assert [count for _, count in counters.windows(name, last=2)] == [2, 3]
+
+
+def test_count_many_reads_the_given_names(counters):
+    counters.increment_many({"many/a&b=c@12mo": 2, "many/%40ann@12mo": 3})
+    counts = {"many/a&b=c@12mo": 2, "many/%40ann@12mo": 3, "many/none@12mo": 0}
+    assert counters.count_many(counts, last=2, fresh=True) == counts
+    assert counters.count_many([]) == {}
+    with pytest.raises(TypeError):
+        counters.count_many("many/one")
