@@ -1,37 +1,49 @@
-"""count_views.js, and the example page that loads it, in a real browser."""
+"""count_views.js, and the example page that loads it, in Chromium and in Firefox."""
 
 import contextlib
 import re
-import shutil
 import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from tests.helpers import PROGRAM, wait_until, write_private
+from tests.helpers import (
+    PROGRAM,
+    require_program,
+    start_browser,
+    start_firefox,
+    wait_until,
+    write_private,
+)
 
 PAGE = (PROGRAM.parent / "examples/public_page.html").read_text(encoding="utf-8")
 SCRIPT = (PROGRAM.parent / "counter/api/count_views.js").read_text(encoding="utf-8")
 TOKENS = re.search(r"printf '(.*)'", PAGE)[1].replace(r"\n", "\n")
 TOKENS += "count - visitors/@1d:unique\nread owner\n"
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
+# Makes a browser that Selenium drives look like a person's, or the script would count nothing.
+DISGUISE = f"""<script>
+    Object.defineProperty(navigator, "webdriver", {{value: location.pathname == "/automated"}});
+    Object.defineProperty(navigator, "userAgent", {{value: "{PERSON}"}});
+</script>"""
 
 
 class Site(ThreadingHTTPServer):
-    """Serves `pages` by path, and the example page at every other path."""
+    """Serves `pages` by path, and the example page at every other path, all with `headers`."""
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), SiteHandler)
         self.url = f"http://localhost:{self.server_port}"
         self.pages = {"/count_views.js": SCRIPT}
+        self.headers = {}
         self.requested = []
         self.node = None
 
     def add_page(self, path, html, attributes=""):
         """Add a page that loads the script from the node, after some HTML."""
         tag = f'<script {attributes} src="{self.node.url}/count_views.js"></script>'
-        self.pages[path] = f"<!doctype html>{html}{tag}"
+        self.pages[path] = f"{html}{tag}"
 
     def list_counts(self, prefix):
         owner = {"Authorization": "Bearer owner"}
@@ -49,7 +61,11 @@ class SiteHandler(BaseHTTPRequestHandler):
         body = site.pages.get(self.path, PAGE.replace("http://localhost:8080", site.node.url))
         self.send_response(200)
         self.send_header("Content-Type", "text/javascript" if body == SCRIPT else "text/html")
+        for name, value in site.headers.items():
+            self.send_header(name, value)
         self.end_headers()
+        if body.lstrip().startswith("<"):
+            self.wfile.write(f"<!doctype html>{DISGUISE}".encode())
         self.wfile.write(body.encode())
 
     def log_message(self, *_):
@@ -66,25 +82,23 @@ def site(start_node, tmp_path):
         site.shutdown()
 
 
+@pytest.fixture(scope="module", params=[start_browser, start_firefox], ids=["chromium", "firefox"])
+def browser(request):
+    with request.param() as browser:
+        yield browser
+
+
 @pytest.fixture
 def visit(browser, site):
-    """A function that opens a path, by default as a person's browser would."""
-
-    def visit(path, is_automated=False):
-        browser.execute_cdp_cmd("Emulation.setUserAgentOverride", {"userAgent": PERSON})
-        source = f"Object.defineProperty(navigator, 'webdriver', {{value: {int(is_automated)}}})"
-        added = browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
-        browser.get(site.url + path)
-        browser.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", added)
-
-    yield visit
+    """A function that opens a path of the site."""
+    yield lambda path: browser.get(site.url + path)
     browser.get("about:blank")
 
 
 @contextlib.contextmanager
 def open_without_driver(url, profile):
     """Open a URL in a Chromium that, unlike a driven one, prerenders pages."""
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser")
+    chromium = require_program("chromium", "chromium-browser")
     flags = ["--headless", "--no-sandbox", "--no-proxy-server", "--remote-debugging-port=0"]
     flags += [f"--user-agent={PERSON}", "--disable-blink-features=AutomationControlled"]
     with subprocess.Popen([chromium, *flags, f"--user-data-dir={profile}", url]) as process:
@@ -109,22 +123,49 @@ def test_views_go_to_the_node_that_served_the_script(site, visit, attributes):
 
 
 @pytest.mark.heavy
+@pytest.mark.parametrize(
+    "header",
+    [
+        "Referrer-Policy: same-origin",  # the default of Django
+        "Referrer-Policy: no-referrer",  # the default of Helmet
+        "Cross-Origin-Embedder-Policy: require-corp",
+        "Content-Security-Policy: script-src 'unsafe-inline' NODE; connect-src NODE",
+    ],
+)
+def test_a_site_with_security_headers_counts_its_views(site, visit, header):
+    name, value = header.replace("NODE", site.node.url).split(": ")
+    site.headers[name] = value
+    site.add_page("/", "")
+    visit("/")
+    assert wait_until(site.list_views) == {"views/": 1}
+
+
+@pytest.mark.heavy
+def test_a_route_counts_although_the_visitor_leaves_at_once(browser, site, visit):
+    site.add_page("/", "")
+    visit("/")
+    browser.execute_script("history.pushState(null, '', '/last'); location = 'about:blank'")
+    wait_until(lambda: site.list_views() == {"views/": 1, "views/last": 1})
+
+
+@pytest.mark.heavy
 def test_a_copy_on_the_site_sends_to_its_data_server(site, visit):
     site.pages["/"] = f'<script src="/count_views.js" data-server="{site.node.url}/"></script>'
     visit("/")
     assert wait_until(site.list_views) == {"views/": 1}
 
 
-SPY = "<script>sent = []; navigator.sendBeacon = url => sent.push(url)</script>"
+SPY = "<script>sent = []; fetch = async url => sent.push(url)</script>"
 LEAVE_AND_LIST_SENT = "dispatchEvent(new Event('pagehide')); return sent"
 
 
 @pytest.mark.heavy
 def test_an_inline_copy_without_a_server_sends_nothing_and_says_so(browser, site, visit):
-    site.pages["/"] = f"{SPY}<script>{SCRIPT}</script>"
+    log_errors = "<script>errors = []; console.error = text => errors.push(text)</script>"
+    site.pages["/"] = f"{SPY}{log_errors}<script>{SCRIPT}</script>"
     visit("/")
     assert browser.execute_script("return sent") == []
-    assert "set data-server" in str(browser.get_log("browser"))
+    assert "set data-server" in browser.execute_script("return errors[0]")
 
 
 @pytest.mark.heavy
@@ -187,7 +228,6 @@ def test_reload_is_a_view_but_no_new_referral(browser, site, visit):
         "/?utm_campaign=spring",
         """<script>
         Object.defineProperty(document, "referrer", {value: "https://bing.com/"});
-        if (navigator.webdriver) Object.defineProperty(navigator, "webdriver", {value: false});
         </script>""",
     )
     visit("/?utm_campaign=spring")
@@ -216,13 +256,12 @@ def test_script_leaves_the_variables_of_the_page_alone(site, visit):
 
 @pytest.mark.heavy
 def test_automated_browsers_are_not_counted(site, visit):
-    visit("/automated", is_automated=True)
+    visit("/automated")
     visit("/person")
     assert wait_until(site.list_views) == {"views/person": 1}
 
 
 @pytest.mark.heavy
-@pytest.mark.usefixtures("browser")  # skips the test if Chromium is missing
 def test_page_counts_when_it_is_shown_rather_than_when_it_is_loaded(site, tmp_path):
     """The list prerenders two pages and opens one of them, which goes back to the list."""
     rules = '{"prerender": [{"urls": ["/opened", "/unopened"]}]}'

@@ -6,17 +6,25 @@ from datetime import datetime, timedelta, timezone
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
 
 
-def log_line(path="/about", referrer="", agent=PERSON, *, days_ago=3, time="10:00:00 +0000"):
+def log_line(
+    path="/about", referrer="", agent=PERSON, *, days_ago=3, time="10:00:00 +0000", extra=""
+):
     stamp = f"{day(days_ago):%d/%b/%Y}:{time}"
-    return f'::1 - - [{stamp}] "GET {path} HTTP/1.1" 200 5 "{referrer or "-"}" "{agent or "-"}"\n'
+    line = f'::1 - - [{stamp}] "GET {path} HTTP/1.1" 200 5 "{referrer or "-"}" "{agent or "-"}"'
+    return f"{line} {extra}\n" if extra else f"{line}\n"
 
 
-def caddy_line(path="/about", referrer="", agent=PERSON, *, host="blog.example"):
-    headers = {"Referer": [referrer], "User-Agent": [agent]} if agent else {}
+def caddy_line(
+    path="/about", referrer="", agent=PERSON, *, host="blog.example", headers=(), content_type=None
+):
+    headers = {"Referer": [referrer], "User-Agent": [agent], **dict(headers)} if agent else {}
     uri, _, _fragment = path.partition("#")
     request = {"remote_ip": "::1", "method": "GET", "host": host, "uri": uri, "headers": headers}
     time = datetime.now(timezone.utc) - timedelta(days=3)
-    return json.dumps({"ts": time.timestamp(), "request": request, "status": 200}) + "\n"
+    entry = {"ts": time.timestamp(), "request": request, "status": 200}
+    if content_type:
+        entry["resp_headers"] = {"Content-Type": [content_type]}
+    return json.dumps(entry) + "\n"
 
 
 def day(days_ago):

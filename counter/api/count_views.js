@@ -12,6 +12,7 @@
   const MAX_TEXT_BYTES = 240; // This leaves space for the prefix and the window in a name.
   const NEEDS_ESCAPING = /[%@\p{Cc}\u2028\u2029]/gu;
   const HOST = /^[a-z-]+:\/\/(?:www\.)?([\w.-]*\w)/;
+  const INDEX_FILE = /\/index\.html?$/; // /docs/index.html is the same page as /docs/.
   const HASH_ROUTE = /^#!?(\/[^?#]*)(?:\?([^#]*))?/; // Matches #/docs?tab=2, but not #comments.
   const ROBOT_PATTERNS = [
     /^(?!mozilla\/|opera\/|\[fb)/i, // "[FB" begins the user agent of Facebook's in-app browser.
@@ -122,7 +123,11 @@
   // Sends an increment for a URL-encoded counter name. Robots and the site's owner send nothing.
   function increment(name, body) {
     if (isRobot() || isOwner()) return;
-    navigator.sendBeacon(`${server}/increment/${name}`, body);
+
+    // Under a strict Referrer-Policy, such as Django's, a beacon from Firefox or Safari says
+    // "Origin: null", which the node has to refuse. This request always names its origin.
+    const options = { method: "POST", body, keepalive: true, referrerPolicy: "origin" };
+    fetch(`${server}/increment/${name}`, options).catch(() => {}); // The page cannot help it.
   }
 
   // Returns the URL that the counts go to, or null if the script is inline and its tag names none.
@@ -153,7 +158,8 @@
 
   // Returns the URL-encoded name of the current page's counter.
   function pageCounterName() {
-    let page = trimSlashes(decodePath(location.pathname.slice(1)));
+    const path = location.pathname.replace(INDEX_FILE, "/");
+    let page = trimSlashes(decodePath(path.slice(1)));
 
     const route = trimSlashes(decodePath(hashRoute().path));
     if (route) page += `#${route}`;

@@ -24,22 +24,34 @@ QUOTED = r'(?:[^"\\]|\\.)*'
 LOG_LINE = re.compile(
     rf"(?:(?<!\S)(?:(?P<host>{VIRTUAL_HOST}) )?(?P<address>\S+) \S+ \S+ )?"
     rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
-    rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})")?'
+    rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})"(?P<extra>.*))?'
 )
+# Many formats add headers at the end of the line, as nginx's Docker image does X-Forwarded-For.
+EXTRA_FIELD = re.compile(f'"({QUOTED})"')
+ADDRESS = re.compile(r"\d+(\.\d+){3}|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]+")
+
+# Browsers say "prefetch" in one of these headers if nobody has opened the page yet.
+PURPOSE_HEADERS = ("Sec-Purpose", "Purpose", "X-Moz")
 
 
 @dataclass(frozen=True, kw_only=True)
 class LogEntry:
-    """A line of a log in any format. `host` and `agent` are None if the format lacks them."""
+    """A line of a log in any format. A field is None if the format lacks it.
+
+    Attributes:
+        addresses: The visitor's address, followed by those of any proxies that the request passed.
+    """
 
     time: datetime
     host: str | None
-    address: str
+    addresses: list[str]
     method: str
     url: str
     status: int
     referrer: str
     agent: str | None
+    is_prefetch: bool
+    content_type: str | None = None
 
 
 class SkippedLine(Exception):
@@ -99,15 +111,17 @@ def parse_line(line: str) -> LogEntry:
         raise SkippedLine("not in Common or Combined Log Format, or in Caddy's JSON format")
 
     method, url = parse_request_line(fields["request"])
+    extra_fields = EXTRA_FIELD.findall(fields["extra"] or "")
     return LogEntry(
         time=parse_time(fields["time"]),
         host=fields["host"],
-        address=fields["address"] or "",
+        addresses=[*find_forwarded(extra_fields), fields["address"] or ""],
         method=method,
         url=url,
         status=int(fields["status"]),
         referrer=fields["referrer"] or "",
         agent=fields["agent"],
+        is_prefetch=any(field.startswith("prefetch") for field in extra_fields),
     )
 
 
@@ -117,20 +131,33 @@ def parse_caddy_line(line: str) -> LogEntry:
         entry = json.loads(line)
         request = entry["request"]
         headers = request["headers"]
+        address = request.get("client_ip") or request.get("remote_ip", "")
+        purposes = [value for name in PURPOSE_HEADERS for value in headers.get(name, [])]
         return LogEntry(
             time=datetime.fromtimestamp(entry["ts"], timezone.utc),
             host=request.get("host"),
-            address=request.get("client_ip") or request.get("remote_ip", ""),
+            addresses=[*find_forwarded(headers.get("X-Forwarded-For", [])), address],
             method=request["method"],
             url=request["uri"],
             status=entry["status"],
             referrer=headers.get("Referer", [""])[0],
             agent=headers.get("User-Agent", [""])[0],
+            is_prefetch="Next-Router-Prefetch" in headers or "prefetch" in " ".join(purposes),
+            content_type=entry.get("resp_headers", {}).get("Content-Type", [None])[0],
         )
-    except (ValueError, LookupError, TypeError, OverflowError, OSError):
+    except (ValueError, LookupError, TypeError, AttributeError, OverflowError, OSError):
         raise SkippedLine(
             "not a request in Caddy's JSON format with the default time_format"
         ) from None
+
+
+def find_forwarded(fields: list[str]) -> list[str]:
+    """Return the addresses in the first field that looks like X-Forwarded-For, if there is one."""
+    for field in fields:
+        addresses = [part.strip() for part in field.split(",")]
+        if all(map(ADDRESS.fullmatch, addresses)):
+            return addresses
+    return []
 
 
 def parse_request_line(request_line: str) -> tuple[str, str]:

@@ -9,12 +9,15 @@ import click
 
 from ..client import Counters
 from .log_formats import LogEntry, SkippedLine, parse_line
-from .log_views import PageView, SiteOptions, find_view, host_of, site_name
+from .log_views import IGNORED, PageView, SiteOptions, find_view, host_of, site_name
 from .output import warn
 
 MAX_EXAMPLES = 5
 # The name of a query parameter, except for the parameters that only track a link.
 PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
+# The loopback and private addresses (RFC 1918 and RFC 4193), from which a site's proxy connects.
+LOCAL_ADDRESS = re.compile(r"(10|127|192\.168|172\.(1[6-9]|2\d|3[01]))\.|::1$|f[cd]\w\w:")
+PROXY_ADVICE = "behind a proxy, add its X-Forwarded-For header to the end of the log format"
 
 DailyCounts = defaultdict[date, Counter[str]]  # Each day's counts, by counter name.
 
@@ -57,7 +60,7 @@ class Reloads:
 
     def observe(self, request: LogEntry, view: PageView, day: date) -> bool:
         """Note a view, and return whether it is the reload of a page with a source."""
-        visitor = (day, request.address, request.agent)
+        visitor = (day, request.addresses[0], request.agent)
         previous_view = self._previous_views.pop(visitor, None)
         if view.sources:  # Other views have nothing to repeat, and would only take up memory.
             self._previous_views[visitor] = view
@@ -88,6 +91,7 @@ class LogTally:
         self._referrers: Counter[str] = Counter()
         self._ignored_parameters: Counter[str] = Counter()
         self._views_without_agent = 0
+        self._local_reloads = 0
 
     def add_line(self, line: str) -> None:
         """Count a line's view, or else the reason why the line is skipped."""
@@ -113,6 +117,8 @@ class LogTally:
         is_reload = self._reloads.observe(request, view, day)
         if not is_reload:
             self.days[day].update(view.sources)
+        elif LOCAL_ADDRESS.match(request.addresses[0]):
+            self._local_reloads += 1
 
         if host:
             self.hosts[host] += 1
@@ -143,6 +149,11 @@ class LogTally:
             warn(f"sites that are not in --site: {list_most_common(self._other_sites)}")
         if self._views_without_agent:
             warn(f"{self._views_without_agent:,} views have no user agent, and may be by robots")
+        if self._site.ignored_networks and not self._skipped[IGNORED]:
+            warn(f"no view is from an address in --ignore; {PROXY_ADVICE}")
+        if self._local_reloads:
+            reloads = f"{self._local_reloads:,} referrals from local addresses"
+            warn(f"{reloads} were taken for reloads, but may be different people; {PROXY_ADVICE}")
         if self._ignored_parameters:
             parameters = list_most_common(self._ignored_parameters)
             warn(f"query parameters were ignored; if any name a page, use --query: {parameters}")

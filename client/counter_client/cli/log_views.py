@@ -9,20 +9,38 @@ from urllib.parse import parse_qs, quote, unquote
 from .log_formats import LogEntry, SkippedLine
 
 VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from its cache.
+IGNORED = "addresses in --ignore"
 
 FEED = re.compile(r"/(feed|rss|atom)/?(\?|$)|[?&](feed|flav|format)=(rss|atom)")
 ASSET = re.compile(
     r"\.(css|m?js|map|json|xml|txt|webmanifest|wasm|ico|png|jpe?g|gif|svg|webp|avif|woff2?|ttf|otf"
     r"|eot|mp[34]|webm|ogg|swf|pdf|zip|t?gz|bz2|xz|jar|deb|rpm|exe|dmg)$|^/(api|wp-json)/"
 )
+# The page for a topic, such as /blog/tags/node.js, unless it is in a folder of scripts.
+TOPIC = re.compile(
+    r"(/(?!_|js/|static/|assets/)[\w-]+){0,2}/(tags?|tagged|topics?|category|categories|wiki)"
+    r"/[^/]+\.js"
+)
+# What scanners look for. A site that serves its application at every path responds with 200.
+PROBE = re.compile(
+    r"""
+    ^/\. | /\.(env|git|svn|hg|aws|ssh|ds_store|htaccess|vscode)\b    # hidden files
+    | ^/[^/]+\.(env|sql|bak|old|ini|ya?ml|log|pem)$                  # forgotten files
+    | /(wp-admin|wp-includes|cgi-bin|phpmyadmin|vendor/phpunit)/
+    | /(wp-login|wp-config|xmlrpc|phpinfo)\.php
+    """,
+    re.VERBOSE,
+)
+ROUTER_DATA = re.compile(r"[?&]_rsc=")  # Next.js fetches this for every link that comes into view.
 
-# The next four constants must agree with count_views.js.
+# The next five constants must agree with count_views.js.
 ROBOT = re.compile(
     r"^(?!mozilla/|opera/|\[fb)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless"
     r"|lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab",
     re.ASCII | re.IGNORECASE,
 )
 HOST = re.compile(r"[a-z-]+://(?:www\.)?([\w.-]*\w)", re.ASCII)
+INDEX_FILE = re.compile(r"/index\.html?$")
 NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029]")
 MAX_TEXT_BYTES = 240
 
@@ -59,12 +77,16 @@ class PageView:
 
 def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     """Return the page view that a request stands for, or raise SkippedLine."""
-    if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request.url):
+    if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request):
         raise SkippedLine("images, scripts, feeds, downloads, API calls, redirects and errors")
     if request.agent is not None and ROBOT.search(request.agent):
         raise SkippedLine("robots")
-    if site.ignores(request.address):
-        raise SkippedLine("addresses in --ignore")
+    if PROBE.search(unquote(path_of(request.url)).lower()):
+        raise SkippedLine("paths that scanners try, such as /.env")
+    if request.is_prefetch or ROUTER_DATA.search(request.url):
+        raise SkippedLine("prefetches")
+    if any(map(site.ignores, request.addresses)):
+        raise SkippedLine(IGNORED)
 
     sources = []
     referrer = host_of(request.referrer)
@@ -75,12 +97,23 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     return PageView(page=page_counter_name(request.url, site), sources=sources)
 
 
-def is_page(url: str) -> bool:
+def is_page(request: LogEntry) -> bool:
     """Return True for /blog/, /about.html and /@a.b, but not for /favicon.ico or /?feed=rss2."""
+    path = path_of(request.url).lower()
+    if not path.startswith("/") or FEED.search(request.url):
+        return False
+
+    has_name_of_page = TOPIC.fullmatch(path) is not None or ASSET.search(path) is None
+    if request.content_type is None:
+        return has_name_of_page
+    # A site that serves its application at every path sends HTML even for a missing image.
+    return "html" in request.content_type and (has_name_of_page or path.endswith(".js"))
+
+
+def path_of(url: str) -> str:
+    """Return "/about" for "/about?lang=en"."""
     path, _, _query = url.partition("?")
-    is_feed = FEED.search(url) is not None
-    is_asset = ASSET.search(path.lower()) is not None
-    return path.startswith("/") and not is_feed and not is_asset
+    return path
 
 
 def host_of(url: str) -> str | None:
@@ -103,7 +136,7 @@ def query_parameter(url: str, key: str) -> str | None:
 
 def page_counter_name(url: str, site: SiteOptions) -> str:
     """Return "views/about@1d" for "/about?lang=en", or raise SkippedLine if the path is invalid."""
-    encoded_path, _, _query = url.partition("?")
+    encoded_path = INDEX_FILE.sub("/", path_of(url))
     path = unquote(encoded_path.removeprefix("/"))
 
     pairs = []

@@ -43,6 +43,19 @@ def list_counts(counters):
     return {name: count for name, count in counters.counts(last="all") if count}
 
 
+def test_behind_a_proxy_visitors_are_told_apart_and_the_owner_is_ignored(load, counters):
+    visitors = ["198.51.100.1", "198.51.100.2", "192.0.2.7"]
+    lines = [log_line("/about", "https://bing.com/", extra=f'"{each}"') for each in visitors]
+    assert "proxy" not in load(lines, SITE, "--ignore=192.0.2.7").stderr
+    assert list_counts(counters) == {ABOUT: 2, "referrers/bing.com@1d": 2}
+
+
+def test_a_log_with_only_the_address_of_a_proxy_gets_warnings(load):
+    errors = load([log_line("/about", "https://bing.com/")] * 3, SITE, "--ignore=192.0.2.7").stderr
+    assert "no view is from an address in --ignore; behind a proxy" in errors
+    assert "2 referrals from local addresses were taken for reloads" in errors
+
+
 def test_reload_is_a_view_but_no_new_referral(load, counters):
     arrival = log_line("/about?utm_campaign=spring", "https://bing.com/")
     load([arrival, arrival.replace("::1", "::2"), arrival], SITE)

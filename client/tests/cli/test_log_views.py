@@ -22,6 +22,12 @@ PATHS = {
     "/page": "page",
     "/page/": "page",
     "/a//b.html": "a//b.html",
+    "/index.html": "",
+    "/docs/index.htm?p=2": "docs?p=2",
+    "/myindex.html": "myindex.html",
+    "/tags/node.js": "tags/node.js",
+    "/tags/.net": "tags/.net",
+    "/blog/console.log": "blog/console.log",
     "/v1.2": "v1.2",
     "/@john.doe#about": "%40john.doe",
     "/@alice/": "%40alice",
@@ -72,7 +78,8 @@ console.log(JSON.stringify(requests.map(([path, referrer, userAgent]) => {
     location: new URL(`https://www.blog.example${path}`),
     document: {referrer, currentScript: {dataset, hasAttribute: () => false}},
     performance: {getEntriesByType: () => []},
-    navigator: {userAgent, sendBeacon: url => sent.push(url.split("example/increment/")[1])},
+    navigator: {userAgent},
+    fetch: async url => sent.push(url.split("example/increment/")[1]),
     history: {pushState() {}, replaceState() {}},
     window: {}, addEventListener() {}, TextEncoder, URLSearchParams,
   });
@@ -131,6 +138,44 @@ def test_only_pages_that_were_served_are_views():
     assert [line for line in lines if find_names(line)] == []
     common_log_format = log_line().partition(' "-"')[0]
     assert find_names(common_log_format) == ["views/about@1d"]
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/.env", "/app/.git/config", "/%2eenv", "/wp-login.php", "/blog/wp-admin/", "/backup.sql"],
+)
+def test_a_scanner_is_no_visitor_although_the_site_serves_every_path(path):
+    assert find_names(log_line(path)) == []
+
+
+def test_a_prefetch_is_no_view():
+    in_caddy = caddy_line(headers={"Sec-Purpose": ["prefetch;prerender"]})
+    in_extra_field = log_line(extra='"-" "prefetch"')
+    by_next_js = log_line("/about?_rsc=1x2y3")
+    assert [find_names(line) for line in (in_caddy, in_extra_field, by_next_js)] == [[], [], []]
+
+
+def test_a_script_is_no_page_but_a_page_may_be_named_like_one():
+    assert find_names(log_line("/js/node.js")) == []
+    assert find_names(log_line("/_next/static/tags/page-1a2b.js")) == []
+    assert find_names(log_line("/blog/tag/vue.js")) == ["views/blog/tag/vue.js@1d"]
+    html = caddy_line("/learn/node.js", content_type="text/html; charset=utf-8")
+    assert find_names(html) == ["views/learn/node.js@1d"]
+    assert find_names(caddy_line("/status", content_type="application/json")) == []
+
+
+@pytest.mark.parametrize(
+    "line, address",
+    [
+        (log_line(extra='"198.51.100.7"'), "198.51.100.7"),
+        (log_line(extra='"2001:db8::7, 10.0.0.1"'), "2001:db8::7"),
+        (log_line(extra='"blog.example" 0.002 "198.51.100.7"'), "198.51.100.7"),
+        (log_line(extra='"-"'), "::1"),
+        (caddy_line(headers={"X-Forwarded-For": ["198.51.100.7"]}), "198.51.100.7"),
+    ],
+)
+def test_behind_a_proxy_the_visitor_is_the_first_forwarded_address(line, address):
+    assert parse_line(line).addresses[0] == address
 
 
 @pytest.mark.parametrize(
