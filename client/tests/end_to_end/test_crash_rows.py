@@ -1,0 +1,63 @@
+"""The remedy in docs/operations.md for the rows that crashes leave behind."""
+
+import re
+
+import pytest
+
+from tests.helpers import Process, wait_until
+
+COUNTERS = {f"plain/{number}": 1 for number in range(100)}
+CRASHES = 5
+ROWS = len(COUNTERS) * (3 + CRASHES)  # Each counter gets a row for each run of each node.
+
+
+def count_windows(node):
+    return int(re.search(r"^counter_windows (\d+)", node.client.get("/metrics").text, re.M)[1])
+
+
+@pytest.fixture
+def crashed_cluster():
+    """Three full nodes, one of which has crashed several times."""
+
+    def start(*arguments):
+        nodes.append(Process(f"--max-windows={ROWS}", *arguments))
+        client = nodes[-1].client
+        wait_until(lambda: client.get("/readyz").ok)
+        acks = len(nodes)
+        assert client.post(f"/increments?acks={acks}&timeout=60", json=COUNTERS).ok
+
+    nodes = []
+    try:
+        start()
+        seed = f"--peers={nodes[0].client.address}"
+        start(seed)
+        start(seed)
+        port = nodes[-1].client.address.rpartition(":")[2]
+        for _ in range(CRASHES):
+            nodes.pop().kill()
+            start(seed, f"--port={port}")
+        yield nodes
+    finally:
+        for node in nodes:
+            node.kill()
+
+
+@pytest.mark.slow
+def test_a_full_node_names_the_remedy_which_reclaims_the_rows(crashed_cluster, run, tmp_path):
+    servers = "--servers=" + ",".join(node.client.url for node in crashed_cluster)
+    first = crashed_cluster[0].client
+    wait_until(
+        lambda: all(len(node.client.get("/peers").json()["peers"]) == 2 for node in crashed_cluster)
+    )
+    wait_until(lambda: "counter import --set" in run("status", servers).stdout)
+    wait_until(lambda: "counter import --set" in first.post("/increment/new").json()["detail"])
+
+    export = tmp_path / "plain.csv"
+    export.write_text(run("export", "--window", "none", "--fresh", servers).stdout)
+    assert run("import", "--set", export, servers).status == 0
+
+    for node in crashed_cluster:
+        wait_until(lambda node=node: count_windows(node) == len(COUNTERS))
+        wait_until(lambda node=node: "\ncounter_garbage_rows 0" in node.client.get("/metrics").text)
+        assert node.client.get("/counts").json()["counts"] == dict.fromkeys(COUNTERS, 3 + CRASHES)
+    assert first.post("/increment/new").ok
