@@ -157,7 +157,7 @@ def test_peers_may_be_the_urls_that_clients_use(arguments, seeds):
     "arguments, message",
     [
         ("--peers https://box1:8080", "needs --tls-cert"),
-        ("--peers http://box1:8080 --tls-cert pem", "needs --peers with https://"),
+        ("--peers http://box1:8080 --tls-cert pem", "rules out --peers with http://"),
         ("--peers http://:TOKEN@proxy/counter", "cannot use 'http://proxy/counter'"),
     ],
 )

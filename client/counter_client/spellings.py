@@ -5,13 +5,14 @@ writes "org%3A7" instead, which to the nodes is another counter. A read must not
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable
-from urllib.parse import unquote, unquote_plus
+from urllib.parse import unquote
 
 from .names import escape_name, strip_window
 
 ENCODABLE = re.compile(r"[^A-Za-z0-9._-]")  # No common encoder changes the other characters.
-ADVICE = "make every service encode names as the metering guide shows, and then move these counts"
+ADVICE = 'see "Use another language" in the metering guide for how to repair that'
 
 
 def escape_segment(text: str) -> str:
@@ -21,20 +22,29 @@ def escape_segment(text: str) -> str:
 
 def split(name: str) -> list[str]:
     """Return the unescaped segments of a counter name, without its window."""
-    return [unquote(segment, errors="surrogatepass") for segment in strip_window(name).split("/")]
+    return [_unescape(segment) for segment in strip_window(name).split("/")]
 
 
 def list_other_beginnings(customer: str) -> list[str]:
     """Return how other spellings of a customer begin: ["org%"] for "org:7", and [] for "acme"."""
-    # An encoder treats a character alike wherever it occurs, and all of those beyond ASCII alike.
+    # A spelling differs where a character first occurs, or not at all for that character. Encoders
+    # treat all characters beyond ASCII in the same way, so the first of those stands for the rest.
     first_positions: dict[str, int] = {}
     for match in ENCODABLE.finditer(customer):
         kind = match[0] if match[0].isascii() else "non-ASCII"
         first_positions.setdefault(kind, match.start())
 
-    beginnings = [f"{escape_segment(customer[:end])}%" for end in first_positions.values()]
-    if " " in customer:  # Encoders for HTML forms, as in Java and Go, write a space as +.
-        beginnings.append(f"{escape_segment(customer[: first_positions[' ']])}+")
+    beginnings = []
+    for position in first_positions.values():
+        head = escape_segment(customer[:position])
+        character = customer[position]
+        escaped = escape_segment(character)
+        if escaped == character:
+            beginnings.append(f"{head}%")
+        elif escaped != escaped.lower():
+            beginnings.append(head + escaped.lower())  # .NET writes %2f for %2F.
+        if character == " ":
+            beginnings.append(f"{head}+")  # as in HTML forms, which Java and Go follow
     return beginnings
 
 
@@ -43,7 +53,7 @@ def require_usual_spelling(customer: str, names: Iterable[str]) -> None:
     usual = escape_segment(customer)
     for name in names:
         spelling = _customer_segment(name)
-        if spelling != usual and customer in (unquote(spelling), unquote_plus(spelling)):
+        if spelling != usual and customer in _list_meanings(spelling):
             raise ValueError(f"{name} spells the customer {usual} differently; {ADVICE}")
 
 
@@ -53,13 +63,23 @@ def require_one_spelling_each(names: Iterable[str]) -> None:
     Adding them up would be a guess. An event's idempotency key includes the spelling, so an event
     that two services have delivered may have counted under both.
     """
-    spellings: dict[str, str] = {}  # by customer
-    for name in names:
-        spelling = _customer_segment(name)
-        customer = unquote(spelling, errors="surrogatepass")
-        first = spellings.setdefault(customer, spelling)
-        if spelling != first:
-            raise ValueError(f"{name} spells the customer {first} differently; {ADVICE}")
+    name_by_spelling = {_customer_segment(name): name for name in names}
+    customers = Counter(map(_unescape, name_by_spelling))
+    for spelling, name in name_by_spelling.items():
+        literally, with_spaces = _list_meanings(spelling)
+        if customers[literally] > 1:
+            require_usual_spelling(literally, [name])
+        if with_spaces != literally and with_spaces in customers:
+            require_usual_spelling(with_spaces, [name])
+
+
+def _list_meanings(spelling: str) -> tuple[str, str]:
+    """Return what a segment means if a + stands for itself, and if it stands for a space."""
+    return _unescape(spelling), _unescape(spelling.replace("+", " "))
+
+
+def _unescape(segment: str) -> str:
+    return unquote(segment, errors="surrogatepass")
 
 
 def _customer_segment(name: str) -> str:

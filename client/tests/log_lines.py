@@ -22,8 +22,8 @@ def caddy_line(
     request = {"remote_ip": "::1", "method": "GET", "host": host, "uri": uri, "headers": headers}
     time = datetime.now(timezone.utc) - timedelta(days=3)
     entry = {"ts": time.timestamp(), "request": request, "status": 200}
-    if content_type:
-        entry["resp_headers"] = {"Content-Type": [content_type]}
+    if content_type is not None:
+        entry["resp_headers"] = {"Content-Type": content_type}
     return json.dumps(entry) + "\n"
 
 

@@ -7,7 +7,7 @@ from urllib.parse import quote, quote_plus
 
 import pytest
 from counter_client import Meter
-from counter_client.spellings import escape_segment
+from counter_client.spellings import escape_segment, list_other_beginnings
 
 from tests.helpers import PROGRAM, run_program
 
@@ -64,12 +64,18 @@ def test_a_similar_customer_is_not_taken_for_another_spelling(meter, counters):
     assert meter.balance("org:7") == -5
 
 
-def test_an_invoice_is_right_with_one_spelling_and_fails_with_two(meter, counters):
-    record_as(counters, "org%3A7")
-    assert meter.usage(at=NOW) == {("org:7", "small"): 100}
-    assert meter.active_users(at=NOW) == {"org:7": 1}
+def test_a_customer_that_needs_no_encoding_or_only_the_usual_one_costs_no_search():
+    assert list_other_beginnings("acme-7") == list_other_beginnings("ann@example.org") == []
+    assert list_other_beginnings("org/7") == ["org%2f"]
 
-    record_as(counters, "org:7")
+
+@pytest.mark.parametrize("second_spelling", ["Bolt Ltd", "Bolt+Ltd"])
+def test_an_invoice_is_right_with_one_spelling_and_fails_with_two(meter, counters, second_spelling):
+    record_as(counters, "Bolt%20Ltd")
+    assert meter.usage(at=NOW) == {("Bolt Ltd", "small"): 100}
+    assert meter.active_users(at=NOW) == {"Bolt Ltd": 1}
+
+    record_as(counters, second_spelling)
     with pytest.raises(ValueError, match="spells the customer"):
         meter.usage(at=NOW)
     with pytest.raises(ValueError, match="spells the customer"):
@@ -89,6 +95,14 @@ def test_erasing_a_customer_erases_every_spelling(meter, counters):
         record_as(counters, spelling)
     meter.erase_customer("org:7")
     assert {name.split("/")[1] for name, _ in counters.counts()} == {"org%3A8"}
+
+
+def test_erasing_a_customer_names_a_spelling_that_may_be_another_customer(meter, counters):
+    record_as(counters, "Bolt+Ltd")
+    with pytest.raises(ValueError, match=re.escape("meters/Bolt+Ltd/")):
+        meter.erase_customer("Bolt Ltd")
+    meter.erase_customer("Bolt+Ltd")
+    meter.erase_customer("Bolt Ltd")
 
 
 def test_the_encoder_in_the_guide_agrees_with_the_client():

@@ -127,7 +127,7 @@
     // Under a strict Referrer-Policy, such as Django's, a beacon from Firefox or Safari says
     // "Origin: null", which the node has to refuse. This request always names its origin.
     const options = { method: "POST", body, keepalive: true, referrerPolicy: "origin" };
-    fetch(`${server}/increment/${name}`, options).catch(() => {}); // The page cannot help it.
+    fetch(`${server}/increment/${name}`, options).catch(() => {}); // A lost view is no error of the page.
   }
 
   // Returns the URL that the counts go to, or null if the script is inline and its tag names none.

@@ -31,8 +31,11 @@ def read(node: Node, request: Request) -> Response:
     snapshots = node.store.snapshots.take_together(counters, node.clock.time())
     totals = [_total(each, period, calendar) for each in node.store.snapshots.pace(snapshots)]
     counts = {name.text: total for name, total in zip(names, totals, strict=True)}
-    accuracy = describe_accuracy(counts)
-    return json_response({"counts": counts, "next": None, **accuracy, **completeness})
+    fields = {"counts": counts, "next": None, **describe_accuracy(counts), **completeness}
+    for name in names:
+        if counts[name.text] == 0 and "hint" not in fields:
+            fields |= reads.suggest_windowed(node.store, name)
+    return json_response(fields)
 
 
 def _parse_names(request: Request, period: Period | None) -> list[Name]:

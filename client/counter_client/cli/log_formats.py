@@ -36,10 +36,11 @@ PURPOSE_HEADERS = ("Sec-Purpose", "Purpose", "X-Moz")
 
 @dataclass(frozen=True, kw_only=True)
 class LogEntry:
-    """A line of a log in any format. A field is None if the format lacks it.
+    """A line of a log in any format. `host` and `agent` are None if the format lacks them.
 
     Attributes:
         addresses: The visitor's address, followed by those of any proxies that the request passed.
+        content_type: That of the response, or empty if it was not logged.
     """
 
     time: datetime
@@ -51,7 +52,7 @@ class LogEntry:
     referrer: str
     agent: str | None
     is_prefetch: bool
-    content_type: str | None = None
+    content_type: str = ""
 
 
 class SkippedLine(Exception):
@@ -143,7 +144,7 @@ def parse_caddy_line(line: str) -> LogEntry:
             referrer=headers.get("Referer", [""])[0],
             agent=headers.get("User-Agent", [""])[0],
             is_prefetch="Next-Router-Prefetch" in headers or "prefetch" in " ".join(purposes),
-            content_type=entry.get("resp_headers", {}).get("Content-Type", [None])[0],
+            content_type=" ".join(entry.get("resp_headers", {}).get("Content-Type", [])),
         )
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, OSError):
         raise SkippedLine(

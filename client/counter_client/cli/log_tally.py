@@ -17,7 +17,7 @@ MAX_EXAMPLES = 5
 PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
 # The loopback and private addresses (RFC 1918 and RFC 4193), from which a site's proxy connects.
 LOCAL_ADDRESS = re.compile(r"(10|127|192\.168|172\.(1[6-9]|2\d|3[01]))\.|::1$|f[cd]\w\w:")
-PROXY_ADVICE = "behind a proxy, add its X-Forwarded-For header to the end of the log format"
+PROXY_ADVICE = "if the site is behind a proxy, each line must end with X-Forwarded-For in quotes"
 
 DailyCounts = defaultdict[date, Counter[str]]  # Each day's counts, by counter name.
 

@@ -16,8 +16,8 @@ ASSET = re.compile(
     r"\.(css|m?js|map|json|xml|txt|webmanifest|wasm|ico|png|jpe?g|gif|svg|webp|avif|woff2?|ttf|otf"
     r"|eot|mp[34]|webm|ogg|swf|pdf|zip|t?gz|bz2|xz|jar|deb|rpm|exe|dmg)$|^/(api|wp-json)/"
 )
-# The page for a topic, such as /blog/tags/node.js, unless it is in a folder of scripts.
-TOPIC = re.compile(
+# A page such as /blog/tags/node.js, which is named after a topic and only looks like a script.
+SCRIPT_LIKE_TOPIC = re.compile(
     r"(/(?!_|js/|static/|assets/)[\w-]+){0,2}/(tags?|tagged|topics?|category|categories|wiki)"
     r"/[^/]+\.js"
 )
@@ -26,7 +26,7 @@ PROBE = re.compile(
     r"""
     ^/\. | /\.(env|git|svn|hg|aws|ssh|ds_store|htaccess|vscode)\b    # hidden files
     | ^/[^/]+\.(env|sql|bak|old|ini|ya?ml|log|pem)$                  # forgotten files
-    | /(wp-admin|wp-includes|cgi-bin|phpmyadmin|vendor/phpunit)/
+    | /(wp-admin|wp-includes|phpmyadmin|vendor/phpunit)/
     | /(wp-login|wp-config|xmlrpc|phpinfo)\.php
     """,
     re.VERBOSE,
@@ -103,11 +103,9 @@ def is_page(request: LogEntry) -> bool:
     if not path.startswith("/") or FEED.search(request.url):
         return False
 
-    has_name_of_page = TOPIC.fullmatch(path) is not None or ASSET.search(path) is None
-    if request.content_type is None:
-        return has_name_of_page
-    # A site that serves its application at every path sends HTML even for a missing image.
-    return "html" in request.content_type and (has_name_of_page or path.endswith(".js"))
+    if request.content_type and "html" not in request.content_type:
+        return False
+    return ASSET.search(path) is None or SCRIPT_LIKE_TOPIC.fullmatch(path) is not None
 
 
 def path_of(url: str) -> str:

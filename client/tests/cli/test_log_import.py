@@ -52,7 +52,7 @@ def test_behind_a_proxy_visitors_are_told_apart_and_the_owner_is_ignored(load, c
 
 def test_a_log_with_only_the_address_of_a_proxy_gets_warnings(load):
     errors = load([log_line("/about", "https://bing.com/")] * 3, SITE, "--ignore=192.0.2.7").stderr
-    assert "no view is from an address in --ignore; behind a proxy" in errors
+    assert "no view is from an address in --ignore; if the site is behind a proxy" in errors
     assert "2 referrals from local addresses were taken for reloads" in errors
 
 

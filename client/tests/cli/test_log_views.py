@@ -159,9 +159,19 @@ def test_a_script_is_no_page_but_a_page_may_be_named_like_one():
     assert find_names(log_line("/js/node.js")) == []
     assert find_names(log_line("/_next/static/tags/page-1a2b.js")) == []
     assert find_names(log_line("/blog/tag/vue.js")) == ["views/blog/tag/vue.js@1d"]
-    html = caddy_line("/learn/node.js", content_type="text/html; charset=utf-8")
-    assert find_names(html) == ["views/learn/node.js@1d"]
-    assert find_names(caddy_line("/status", content_type="application/json")) == []
+
+
+@pytest.mark.parametrize(
+    "path, content_type, is_view",
+    [
+        ("/status", ["text/html; charset=utf-8"], True),
+        ("/status", [], True),
+        ("/status", ["application/json"], False),
+        ("/assets/missing.js", ["text/html"], False),  # An application may be served at any path.
+    ],
+)
+def test_a_logged_content_type_rules_out_what_is_not_html(path, content_type, is_view):
+    assert bool(find_names(caddy_line(path, content_type=content_type))) == is_view
 
 
 @pytest.mark.parametrize(

@@ -61,3 +61,4 @@ def test_a_full_node_names_the_remedy_which_reclaims_the_rows(crashed_cluster, r
         wait_until(lambda node=node: "\ncounter_garbage_rows 0" in node.client.get("/metrics").text)
         assert node.client.get("/counts").json()["counts"] == dict.fromkeys(COUNTERS, 3 + CRASHES)
     assert first.post("/increment/new").ok
+    assert "counter import --set" not in run("status", servers).stdout
