@@ -6,7 +6,7 @@
 Three nodes with default options and data files count views, usage and limits while they are
 killed and restarted. The output folder receives samples.csv as the run progresses, the logs,
 and finally soak.png. A call or restart that fails is logged in client.log, and the run goes on.
-The exit status is 1 if a count is wrong, memory or replicas grow, or anything failed.
+The exit status is 1 if a count is wrong, memory or writers grow, or anything failed.
 """
 
 import argparse
@@ -208,7 +208,7 @@ class Sample:
     memory_mb: float
     file_mb: float
     records: float
-    replicas: float
+    writers: float
     orders: int
 
 
@@ -220,8 +220,8 @@ def take_samples(nodes: list[Server], folder: Path, minute: float, orders: int) 
             memory_mb = node.resident_bytes() / 1e6
             file_mb = sum(path.stat().st_size for path in folder.glob(f"node{number}.db*")) / 1e6
             records = metrics["counter_idempotency_keys"]
-            replicas = metrics["counter_replicas"]
-            yield Sample(minute, number, memory_mb, file_mb, records, replicas, orders)
+            writers = metrics["counter_replicas"]
+            yield Sample(minute, number, memory_mb, file_mb, records, writers, orders)
 
 
 def monitor(
@@ -348,15 +348,15 @@ def soak(nodes: list[Server], folder: Path, minutes: float, rate: int) -> bool:
     print(f"Most keys on a node at once: {max(sample.records for sample in samples):,.0f}")
     print(f"Deletions: {workload.deletions:,}")
     print("Faults:", ", ".join(f"{count} {kind}" for kind, count in faults.result().items()))
-    max_replicas = len(nodes) + faults.result()["kills"]
-    print(f"Replicas: {last.replicas:.0f}, of at most {max_replicas} (one per node and per kill)")
+    max_writers = len(nodes) + faults.result()["kills"]
+    print(f"Writers: {last.writers:.0f}, of at most {max_writers} (one per node and per kill)")
     print(f"Failed calls and restarts: {len(workload.failures)}")
     print(f"Capacity rejections: {rejections.total}")
     print(f"Wrong reports: {workload.reports['wrong']} of {workload.reports.total():,}")
     print(f"Wrong counts: {mismatches} of {len(workload.expected) * len(nodes):,}")
     is_exact = flushed and not mismatches and not workload.reports["wrong"]
     print("Counts:", "EXACT" if is_exact else "WRONG")
-    is_flat = check_memory(samples, last.minute) and last.replicas <= max_replicas
+    is_flat = check_memory(samples, last.minute) and last.writers <= max_writers
     return is_exact and is_flat and not workload.failures and not rejections.total
 
 

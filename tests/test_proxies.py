@@ -162,21 +162,21 @@ def test_views_count_once_although_the_first_node_freezes(proxy, cluster):
         assert set(pool.map(view, NAMES)) == {200}
     with Client(cluster.addresses[0]) as thawed:
         wait_until(lambda: count_views(thawed) == len(NAMES))
-        wait_until(lambda: find_replica(proxy) == find_replica(thawed))
+        wait_until(lambda: find_writer(proxy) == find_writer(thawed))
     assert count_views(proxy) == len(NAMES)
 
 
-def find_replica(client, path="/increment/probe", **options):
-    """Send a write, and return the id of the replica that has counted it."""
+def find_writer(client, path="/increment/probe", **options):
+    """Send a write, and return the id of the writer that has counted it."""
     return client.post(path, headers=OWNER, **options).json()["id"][:18]
 
 
 def test_all_writes_reach_the_first_node(proxy, cluster):
-    replicas = {find_replica(proxy, f"/increment/{name}?max=9") for name in NAMES}
-    replicas.add(find_replica(proxy, "/increments", json={"a": 1}))
-    replicas.add(find_replica(proxy, "/increment?acks=2"))
+    writers = {find_writer(proxy, f"/increment/{name}?max=9") for name in NAMES}
+    writers.add(find_writer(proxy, "/increments", json={"a": 1}))
+    writers.add(find_writer(proxy, "/increment?acks=2"))
     with Client(cluster.addresses[0]) as first:
-        assert replicas == {find_replica(first)}
+        assert writers == {find_writer(first)}
 
 
 @pytest.mark.parametrize("query", ["max=9&acks=3&timeout=2", "%61cks=3&%74imeout=2"])

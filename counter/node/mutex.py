@@ -139,7 +139,7 @@ class Mutex:
                 self._cluster.progress.notify()
 
 
-class StrictWriter:
+class StrictWrites:
     """Applies strict writes, and gets the token for them. Thread-safe."""
 
     def __init__(

@@ -4,7 +4,7 @@ Keys are grouped into *quotas*, such as one for each tenant, and no quota can fi
 Each function needs the store's lock, and takes `now` as Unix time in seconds.
 """
 
-from counter.crdt.retries.idempotency import NO_QUOTA, PUBLIC_QUOTA, Key
+from counter.crdt.retries.deduplicator import NO_QUOTA, PUBLIC_QUOTA, IdempotencyKey
 from counter.errors import Reason, Rejected
 from counter.model.windows import MAX_SKEW_S
 from counter.store.state import State
@@ -13,7 +13,7 @@ PUBLIC_FRACTION_FOR_KEYS = 0.1  # the share of the capacity that the keys of pub
 KEYS_FULL_RETRY_AFTER_S = 10
 
 
-def check(state: State, key: Key, now: float) -> None:
+def check(state: State, key: IdempotencyKey, now: float) -> None:
     """Raise Rejected if a key is too old, or if the node cannot remember another key.
 
     A full node first drops expired keys, which it would otherwise keep until every peer has them.
@@ -30,7 +30,7 @@ def check(state: State, key: Key, now: float) -> None:
             raise _keys_full(state)
 
 
-def should_remember(state: State, key: Key) -> bool:
+def should_remember(state: State, key: IdempotencyKey) -> bool:
     """Return whether to store a key that has passed check().
 
     Once the public's share is full, public writes count without their keys. Rejecting those
@@ -51,7 +51,7 @@ def usage_ratio(state: State) -> float:
     return (state.records.log.size + largest) / state.config.max_idempotency_keys
 
 
-def _check_key_age(state: State, key: Key, now: float) -> None:
+def _check_key_age(state: State, key: IdempotencyKey, now: float) -> None:
     """Reject a request so old that the record of an earlier attempt may have been dropped."""
     if key.sent_at is None:
         return

@@ -39,15 +39,15 @@ def test_amounts_beyond_64_bits_are_exact():
     assert list(amounts.values) == [2**64 + 1, 7]
 
 
-def test_shards_add_up_window_by_window():
-    shards = [new_amounts({0: 1, 2: 2}), new_amounts({0: 10}), new_amounts({2: -2, 3: 4})]
-    assert blocks.add_up(shards) == blocks.Amounts([11, 0, 0, 4], written=0b1101)
+def test_subtotals_add_up_window_by_window():
+    subtotals = [new_amounts({0: 1, 2: 2}), new_amounts({0: 10}), new_amounts({2: -2, 3: 4})]
+    assert blocks.add_up(subtotals) == blocks.Amounts([11, 0, 0, 4], written=0b1101)
 
 
 def test_a_period_may_begin_and_end_outside_the_block():
-    shards = [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})]
-    assert blocks.total({BLOCK: shards}, range(FIRST + 1, FIRST + 3)) == 6
-    assert blocks.total({BLOCK: shards}, range(FIRST - 1, FIRST + 99)) == 15
+    subtotals = [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})]
+    assert blocks.total({BLOCK: subtotals}, range(FIRST + 1, FIRST + 3)) == 6
+    assert blocks.total({BLOCK: subtotals}, range(FIRST - 1, FIRST + 99)) == 15
 
 
 def test_an_array_widens_as_its_amounts_grow():

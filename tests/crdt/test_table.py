@@ -4,14 +4,14 @@ import uuid
 
 import pytest
 
-from counter.crdt.slots import Owner
+from counter.crdt.row_keys import Owner
 from counter.crdt.table import Table, WriteId, new_id
 
 A, B = "aaaaaaaa-0000-8000", "bbbbbbbb-0000-8000"
 
 
 def new_table():
-    return Table(on_change=lambda slot, old, new: None, on_drop=lambda slot: None)
+    return Table(on_change=lambda key, old, new: None, on_drop=lambda key: None)
 
 
 def send(sender, receiver):
@@ -19,7 +19,7 @@ def send(sender, receiver):
 
 
 def values(table):
-    return {slot: row.value for slot, row in table.rows.items()}
+    return {key: row.value for key, row in table.rows.items()}
 
 
 def test_a_delta_has_only_the_latest_rows_that_the_receiver_lacks():
@@ -28,7 +28,7 @@ def test_a_delta_has_only_the_latest_rows_that_the_receiver_lacks():
     send(a, b)
     a.write(A, "y", 2)
     a.write(A, "y", 3)
-    assert [(row.slot, row.value) for row in a.delta(b.vector).rows] == [("y", 3)]
+    assert [(row.key, row.value) for row in a.delta(b.vector).rows] == [("y", 3)]
 
 
 def test_a_late_delta_changes_nothing():

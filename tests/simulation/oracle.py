@@ -28,21 +28,21 @@ class Id(NamedTuple):
     """The id of a write. A later write has a greater one."""
 
     seq: int
-    replica: str
+    writer: str
 
     @classmethod
     def parse(cls, uuid: str) -> "Id":
         """Parse the id in a response. No schedule has enough writes to need the fourth group."""
-        replica, _variant, seq = uuid.rsplit("-", 2)
-        return cls(int(seq, 16), replica)
+        writer, _variant, seq = uuid.rsplit("-", 2)
+        return cls(int(seq, 16), writer)
 
     def is_in(self, vector: Vector) -> bool:
-        return self.seq <= vector.get(self.replica, 0)
+        return self.seq <= vector.get(self.writer, 0)
 
 
 def includes(vector: Vector, other: Vector) -> bool:
     """Return whether a node with `vector` has every write that a node with `other` has."""
-    return all(Id(seq, replica).is_in(vector) for replica, seq in other.items())
+    return all(Id(seq, writer).is_in(vector) for writer, seq in other.items())
 
 
 class Zone(NamedTuple):
@@ -122,8 +122,8 @@ class Oracle:
         if counter.endswith(":unique"):
             return Counter(window for window, _member in self.list_members(counter, vector))
         counts: Counter[int] = Counter()
-        # Of concurrent values, that of the greatest replica is assigned last.
-        for reset in sorted(self.resets[counter], key=lambda reset: reset.id.replica):
+        # Of concurrent values, that of the greatest writer is assigned last.
+        for reset in sorted(self.resets[counter], key=lambda reset: reset.id.writer):
             if reset.value and reset.id.is_in(vector) and self._remains(counter, reset, vector):
                 counts[reset.window] = reset.value
         for increment in self._list_increments(counter, vector):

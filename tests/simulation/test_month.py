@@ -35,7 +35,7 @@ class Sizes:
     """The largest number of each item at any node."""
 
     members: int
-    replicas: int
+    writers: int
     keys: int
 
 
@@ -100,7 +100,7 @@ class Service:
         nodes = self.network.alive()
         return Sizes(
             members=max(1 + len(node.peers.members()) for node in nodes),
-            replicas=max(node.store.usage().replicas for node in nodes),
+            writers=max(node.store.usage().writers for node in nodes),
             keys=max(node.store.usage().idempotency_keys for node in nodes),
         )
 
@@ -133,7 +133,7 @@ def test_nothing_keeps_growing_and_fresh_reads_recover(service):
         is_member_dead = crash_day <= day < crash_day + 7
         assert service.can_read_fresh() == (not is_member_dead)
         assert sizes.members <= 9 * SIZE + 2  # with those that have left in the last week
-        assert sizes.replicas == SIZE + (day >= crash_day)
+        assert sizes.writers == SIZE + (day >= crash_day)
         if is_member_dead:  # expired keys are kept while a member is dead
             assert sizes.keys <= CONFIG.max_idempotency_keys
         else:

@@ -78,7 +78,7 @@ def test_a_restored_folder_never_reuses_an_id(network, tmp_path, destination):
     later = count_once(network, tmp_path / "original/data")
 
     shutil.copytree(tmp_path / "saved", tmp_path / destination, dirs_exist_ok=True)
-    assert count_once(network, tmp_path / destination / "data").replica != later.replica
+    assert count_once(network, tmp_path / destination / "data").writer != later.writer
 
 
 def test_a_lone_node_that_crashed_before_saving_never_reuses_an_id(network):
@@ -88,16 +88,16 @@ def test_a_lone_node_that_crashed_before_saving_never_reuses_an_id(network):
     network.wait_until(node.has_joined)
     unsaved = node.increment()
     network.kill("h1:1")
-    assert count_once(network, node.release_file()).replica != unsaved.replica
+    assert count_once(network, node.release_file()).writer != unsaved.writer
 
 
 @pytest.mark.parametrize("seed", ["h2:1", "absent:1"])
-def test_a_lone_node_that_is_given_a_seed_begins_a_new_replica(network, seed):
+def test_a_lone_node_that_is_given_a_seed_takes_a_new_writer_id(network, seed):
     """The seed may have started from a clone of the same disk."""
     file = network.new_path()
     alone = count_once(network, file)
     network.start("h2:1")
-    assert count_once(network, file, seeds=[seed]).replica != alone.replica
+    assert count_once(network, file, seeds=[seed]).writer != alone.writer
 
 
 # Stopping

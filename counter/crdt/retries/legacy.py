@@ -1,6 +1,6 @@
 """Up to version 4.1, nodes saved and sent each idempotency record as a row of the table:
 
-    [seq, seq, replica, digest + replica, "request quota created_at ttl_s additions"]
+    [seq, seq, writer, digest + writer, "request quota created_at ttl_s additions"]
 
 This module converts between those rows and pages, for old data files and for old peers.
 """
@@ -25,11 +25,11 @@ def reads_pages(version: str) -> bool:
 
 def to_rows(pages: Iterable[Page]) -> Iterator[list[Any]]:
     """Yield the records on some pages as old rows, oldest first."""
-    by_replica = groupby(pages, key=lambda page: page.seqs.replica)
-    for record in heapq.merge(*[_consume(deque(run)) for _, run in by_replica]):
+    by_writer = groupby(pages, key=lambda page: page.seqs.writer)
+    for record in heapq.merge(*[_consume(deque(run)) for _, run in by_writer]):
         times = f"{record.created_at:.3f} {record.ttl_s:.10g}"
         value = f"{record.request} {record.quota} {times} {record.additions}"
-        yield [record.seq, record.seq, record.replica, record.digest + record.replica, value]
+        yield [record.seq, record.seq, record.writer, record.digest + record.writer, value]
 
 
 def parse_rows(arrays: Iterable[Any]) -> tuple[list[Row], list[Page]]:
@@ -62,15 +62,15 @@ def parse_rows(arrays: Iterable[Any]) -> tuple[list[Row], list[Page]]:
 def _parse_record(fields: Any) -> Record | None:
     """Return the record in an old row, or None for any other kind of row."""
     match fields:
-        case [version, int(seq), str(replica), str(slot), str(value)] if version == seq:
+        case [version, int(seq), str(writer), str(key), str(value)] if version == seq:
             request, quota, time, ttl, additions = value.split(" ", maxsplit=4)
-            digest = slot.removesuffix(replica)
-            return Record(seq, replica, digest, request, quota, float(time), float(ttl), additions)
+            digest = key.removesuffix(writer)
+            return Record(seq, writer, digest, request, quota, float(time), float(ttl), additions)
     return None
 
 
 def _log_order(record: Record) -> tuple[str, int]:
-    return record.replica, record.seq
+    return record.writer, record.seq
 
 
 def _paginate(records: Iterable[Record]) -> Iterator[Page]:
@@ -78,7 +78,7 @@ def _paginate(records: Iterable[Record]) -> Iterator[Page]:
     pending: list[Record] = []
     size = 0
     for record in records:
-        if pending and (size >= PAGE_SIZE or record.replica != pending[0].replica):
+        if pending and (size >= PAGE_SIZE or record.writer != pending[0].writer):
             yield pack(pending)
             pending = []
             size = 0

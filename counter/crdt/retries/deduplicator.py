@@ -4,16 +4,16 @@ A write with an Idempotency-Key leaves an *idempotency record*, which is replica
 rows. A node that has the record answers a retry without counting it. But a retry can outrun
 replication:
 
-    1. A adds 5 to its shard and writes a record. The response to the client is lost.
+    1. A adds 5 to its subtotal and writes a record. The response to the client is lost.
     2. The client retries at B, which has no record yet. B also adds 5 and writes a record.
     3. Some node receives both records. The record with the higher write id wins, say B's.
-    4. That node writes an *undo*, which subtracts 5 from A's shard; see crdt/resets.py.
+    4. That node writes an *undo*, which subtracts 5 from A's subtotal; see crdt/resets.py.
 
 If the nodes have access tokens, each key has a *namespace*, so that two tenants can both use the
 key "event-1". Another request with the same key is an error only within that namespace. But the
 same request with the same key is a retry in any namespace, since the tokens may have changed.
 
-A record refers to shards by number and contains no counter names. It can therefore outlive a
+A record refers to subtotals by number and contains no counter names. It can therefore outlive a
 deleted counter without preserving the counter's name.
 """
 
@@ -24,7 +24,7 @@ from dataclasses import dataclass
 
 from counter.crdt.retries.keylog import KeyLog
 from counter.crdt.retries.pages import Addition, Page, Record, SeqRange, clip, retry_term
-from counter.crdt.slots import Shard
+from counter.crdt.row_keys import Subtotal
 from counter.crdt.table import MAX_SEQ, Table, Vector, WriteId
 from counter.errors import Reason, Rejected
 
@@ -33,11 +33,11 @@ PUBLIC_QUOTA = "public"  # The quota of all callers that have only the `count` p
 
 
 @dataclass(slots=True)
-class Key:
+class IdempotencyKey:
     """The Idempotency-Key of a request.
 
     Attributes:
-        digest: A hash of the key and of its namespace, such as tokens/acme/; see api/keys.py.
+        digest: A hash of the key and of its namespace, such as tokens/acme/.
         request: A hash of what the request asks for, which tells a retry from a reuse of the key.
         ttl_s: How long a retry is recognized, in seconds.
         quota: The name of a group of keys, such as a tenant's, that may use only part of the
@@ -74,11 +74,11 @@ class IdempotencyRecords:
         self.cluster_time = 0.0
         self.dropped_until = 0.0
         self._table = table
-        self._duplicates: dict[str, list[Addition]] = defaultdict(list)  # By replica.
+        self._duplicates: dict[str, list[Addition]] = defaultdict(list)  # By writer.
 
     # Recognizing a retry
 
-    def find_attempts(self, key: Key, now: float) -> list[Record]:
+    def find_attempts(self, key: IdempotencyKey, now: float) -> list[Record]:
         """Return the records of the writes that a request is a retry of. A new request has none.
 
         Raises:
@@ -87,7 +87,7 @@ class IdempotencyRecords:
         attempts = []
         is_used_by_other_request = False
         for record in self._find_candidates(key):
-            write_id = WriteId(record.replica, record.seq)
+            write_id = WriteId(record.writer, record.seq)
             is_being_merged = not write_id.is_in(self._table.vector)  # See merge() below.
             if record.expires_at <= now or is_being_merged:
                 continue
@@ -100,7 +100,7 @@ class IdempotencyRecords:
             raise Rejected(Reason.KEY_REUSED, "this key was used for a different request")
         return attempts
 
-    def _find_candidates(self, key: Key | Record) -> list[Record]:
+    def _find_candidates(self, key: IdempotencyKey | Record) -> list[Record]:
         """Return the records that may be for the same request, whatever tokens their nodes had."""
         in_same_namespace = self.log.find(key.digest)
         without_namespace = self.log.find(key.global_digest) if key.global_digest else []
@@ -108,14 +108,19 @@ class IdempotencyRecords:
         return in_same_namespace + without_namespace + in_any_namespace
 
     def remember(
-        self, replica: str, key: Key, now: float, additions: list[Addition], skipped: list[int]
+        self,
+        writer: str,
+        key: IdempotencyKey,
+        now: float,
+        additions: list[Addition],
+        skipped: list[int],
     ) -> None:
         """Write the record of a keyed write. `skipped` has the sort indexes of skipped entries."""
         # Nodes accept a retry until `sent_at` plus the TTL, so the record must last that long too.
         created_at = now if key.sent_at is None else max(now, key.sent_at)
         record = Record(
-            seq=self._table.issue_seq(replica),
-            replica=replica,
+            seq=self._table.issue_seq(writer),
+            writer=writer,
             digest=key.digest,
             request=key.request,
             quota=key.quota,
@@ -143,7 +148,7 @@ class IdempotencyRecords:
         vector = self._table.vector
         # The sender has already compared the records of its delta with each other.
         has_other_writes = bool(vector)
-        unseen = range(vector.get(page.seqs.replica, 0) + 1, MAX_SEQ)
+        unseen = range(vector.get(page.seqs.writer, 0) + 1, MAX_SEQ)
         for part in clip(page, unseen):
             if has_other_writes:
                 for record in part.unpack():
@@ -153,38 +158,38 @@ class IdempotencyRecords:
     # Finding the retries that were counted twice
 
     def _note_duplicates(self, new: Record) -> None:
-        """Note the additions that a record has in common with other replicas' for the same key."""
+        """Note the additions that a record has in common with other writers' for the same key."""
         for old in self._find_candidates(new):
-            if old.replica != new.replica:
+            if old.writer != new.writer:
                 lost, won = sorted([new, old])  # Every node sorts the records alike.
-                self._duplicates[lost.replica] += lost.additions_repeated_by(won)
+                self._duplicates[lost.writer] += lost.additions_repeated_by(won)
 
-    def take_duplicates(self) -> dict[Shard, list[Addition]]:
-        """Return the additions that have proved to be duplicates since the last call, by shard."""
-        duplicates_by_shard: dict[Shard, list[Addition]] = {}
-        for replica, duplicates in self._duplicates.items():
+    def take_duplicates(self) -> dict[Subtotal, list[Addition]]:
+        """Return the additions that have proved to be duplicates since the last call."""
+        duplicates_by_subtotal: dict[Subtotal, list[Addition]] = {}
+        for writer, duplicates in self._duplicates.items():
             if duplicates:
-                duplicates_by_shard.update(self._group_by_shard(replica, duplicates))
+                duplicates_by_subtotal.update(self._group_by_subtotal(writer, duplicates))
         self._duplicates.clear()
-        return duplicates_by_shard
+        return duplicates_by_subtotal
 
-    def _group_by_shard(
-        self, replica: str, additions: list[Addition]
-    ) -> dict[Shard, list[Addition]]:
-        """Group a replica's additions by shard, leaving out those whose shard has been deleted."""
-        # A shard's row is at least as new as each addition to it, so older rows can be skipped.
+    def _group_by_subtotal(
+        self, writer: str, additions: list[Addition]
+    ) -> dict[Subtotal, list[Addition]]:
+        """Group a writer's additions by subtotal, unless the subtotal has been deleted."""
+        # A subtotal's row is at least as new as each addition to it, so older rows can be skipped.
         oldest_seq = min(addition.seq for addition in additions)
-        shards_by_start = {}
-        for row in self._table.rows_after(replica, oldest_seq - 1):
-            if isinstance(row.slot, Shard) and row.value is not None:
-                shards_by_start[row.slot.start] = row.slot
+        subtotals_by_start = {}
+        for row in self._table.rows_after(writer, oldest_seq - 1):
+            if isinstance(row.key, Subtotal) and row.value is not None:
+                subtotals_by_start[row.key.start] = row.key
 
-        additions_by_shard: dict[Shard, list[Addition]] = defaultdict(list)
+        additions_by_subtotal: dict[Subtotal, list[Addition]] = defaultdict(list)
         for addition in additions:
-            shard = shards_by_start.get(addition.start)
-            if shard is not None:
-                additions_by_shard[shard].append(addition)
-        return additions_by_shard
+            subtotal = subtotals_by_start.get(addition.start)
+            if subtotal is not None:
+                additions_by_subtotal[subtotal].append(addition)
+        return additions_by_subtotal
 
     # Expiry
 

@@ -8,7 +8,7 @@ Idempotency-Time guards against a node that freezes with a request in its socket
 up and retries elsewhere, and the key has expired by the time the node wakes up. The header lets the
 node see that the request is too old to count.
 
-This module only parses the headers. crdt/retries/idempotency.py recognizes the retries.
+This module only parses the headers. crdt/retries/deduplicator.py recognizes the retries.
 """
 
 import base64
@@ -18,7 +18,7 @@ from dataclasses import replace
 
 from counter.api.params import DECIMAL, parse_integer
 from counter.api.router import Request
-from counter.crdt.retries.idempotency import NO_QUOTA, PUBLIC_QUOTA, Key
+from counter.crdt.retries.deduplicator import NO_QUOTA, PUBLIC_QUOTA, IdempotencyKey
 from counter.errors import Invalid, Reason, Rejected
 from counter.model.names import DAY_S
 from counter.model.windows import MAX_AHEAD_S, Calendar
@@ -57,7 +57,7 @@ def with_key(node: Node, request: Request, write: Write) -> Write:
     first_counter, *_ = fingerprints[0]
     tenant = _find_tenant(request.grant, first_counter)
     namespace = _find_namespace(request.grant, tenant, first_counter)
-    key = Key(
+    key = IdempotencyKey(
         digest=_digest(namespace, text),
         global_digest=_digest(ALL_COUNTERS, text) if namespace else "",
         request=_digest((write.action.value, fingerprints)),
@@ -65,10 +65,12 @@ def with_key(node: Node, request: Request, write: Write) -> Write:
         quota=_choose_quota(tenant, is_long_lived=ttl_s > default_ttl_s),
         sent_at=_parse_sent_at(headers),
     )
-    return replace(write, key=key, entries=_with_sort_indexes(node.store.calendar, write.entries))
+    return replace(
+        write, idempotency_key=key, entries=_with_sort_indexes(node.store.calendar, write.entries)
+    )
 
 
-def parse_public_key(request: Request) -> Key | None:
+def parse_public_key(request: Request) -> IdempotencyKey | None:
     """Return the idempotency key of a public write, or None if it has none. Raises Invalid.
 
     Such a key lets a proxy retry a page view. Anyone may send one, so it lasts only MIN_TTL_S,
@@ -80,7 +82,7 @@ def parse_public_key(request: Request) -> Key | None:
 
     text = _parse_key_text(headers[KEY_HEADER])
     counter = request.name.counter
-    return Key(
+    return IdempotencyKey(
         digest=_digest(PUBLIC_QUOTA, request.grant.is_anonymous, counter, text),
         request=_digest(counter),
         ttl_s=MIN_TTL_S,
@@ -89,7 +91,7 @@ def parse_public_key(request: Request) -> Key | None:
     )
 
 
-def check_sent_at(key: Key, now: float) -> None:
+def check_sent_at(key: IdempotencyKey, now: float) -> None:
     """Raise Rejected if a key's Idempotency-Time is well after the Unix time `now`."""
     if key.sent_at and key.sent_at > now + MAX_AHEAD_S:
         detail = "Idempotency-Time is in the future"

@@ -1,4 +1,4 @@
-"""A replica is handed from node to node, and never has two writers."""
+"""A writer id is handed from node to node, and two nodes never use it at once."""
 
 from counter.config import Config
 from counter.crdt.table import new_id
@@ -17,42 +17,42 @@ def leave(store, successor_id):
     store.close(successor_id)
 
 
-def test_a_successor_continues_the_replica_of_a_node_that_left():
+def test_a_successor_reuses_the_writer_id_of_a_node_that_left():
     (_, leaving), (successor_id, successor) = new_node(), new_node()
-    replica = add(leaving, "a").id.replica
+    writer = add(leaving, "a").id.writer
     leave(leaving, successor_id)
     with rejected(Reason.STOPPING):
         add(leaving, "a")
     send(leaving, successor)
-    assert add(successor, "a").id.replica == replica
+    assert add(successor, "a").id.writer == writer
     assert (count(successor, "a"), successor.usage().windows) == (2, 1)
 
 
-def test_a_replica_is_not_used_before_all_of_it_has_arrived():
+def test_a_writer_id_is_not_used_before_all_of_its_writes_have_arrived():
     (_, leaving), (successor_id, successor) = new_node(), new_node()
-    replica = add(leaving, "a").id.replica
+    writer = add(leaving, "a").id.writer
     leave(leaving, successor_id)
-    assert add(successor, "a").id.replica != replica
+    assert add(successor, "a").id.writer != writer
 
 
-def test_a_node_with_a_replica_passes_a_spare_on_once():
+def test_a_node_with_a_writer_id_passes_an_unused_one_on_once():
     (_, leaving), (busy_id, busy) = new_node(), new_node()
-    replica = add(leaving, "a").id.replica
+    writer = add(leaving, "a").id.writer
     add(busy, "b")
     leave(leaving, busy_id)
     send(leaving, busy)
-    replicas = []
+    writers = []
     for joiner_id, joiner in new_node(), new_node():
-        busy.offer_spare(joiner_id)
+        busy.offer_unused_id(joiner_id)
         send(busy, joiner)
-        replicas.append(add(joiner, "a").id.replica)
-    assert replicas[0] == replica != replicas[1]
+        writers.append(add(joiner, "a").id.writer)
+    assert writers[0] == writer != writers[1]
 
 
-def test_a_node_keeps_its_only_spare_for_its_own_first_write():
+def test_a_node_keeps_its_only_unused_id_for_its_own_first_write():
     (_, leaving), (idle_id, idle) = new_node(), new_node()
-    replica = add(leaving, "a").id.replica
+    writer = add(leaving, "a").id.writer
     leave(leaving, idle_id)
     send(leaving, idle)
-    idle.offer_spare(new_id())
-    assert add(idle, "a").id.replica == replica
+    idle.offer_unused_id(new_id())
+    assert add(idle, "a").id.writer == writer

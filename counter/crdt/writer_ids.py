@@ -1,0 +1,73 @@
+"""Which writer id a node writes under, and how nodes pass those ids on.
+
+Two nodes must never use the same writer id at once, or two increments would get the same UUID. A
+node could make up a new id whenever it starts, but every writer adds a subtotal to each counter
+that it increments. So nodes reuse the ids, by writing Owner rows:
+
+    1. Node A shuts down. As its last write, A names B as the owner of A's writer id.
+    2. B receives that row, and with it all of A's earlier writes. B keeps the id, unused.
+    3. Node C joins. B names C as the owner, and C continues where A left off.
+
+A lone node leaves its writer id to its own next run instead; see disk/sidecars.py.
+
+A node that has been given no writer id, for example after a crash, makes up a new one. An Owner row
+names a node by its node id, which is new at every start. So the Owner rows in an old or copied data
+file never name the node that loads the file.
+"""
+
+from counter.crdt.row_keys import Owner
+from counter.crdt.table import Table, new_id
+
+
+class WriterIds:
+    """The writer ids that this node owns. Not thread-safe.
+
+    Attributes:
+        current: The id that this node writes under, or None until its first write.
+        unused: The other ids that this node owns, in the order in which it received them.
+        is_closed: Whether the node is shutting down, and so accepts no more writes from clients.
+    """
+
+    def __init__(self, table: Table, node_id: str) -> None:
+        self.current: str | None = None
+        self.unused: list[str] = []
+        self.is_closed = False
+        self._table = table
+        self._node_id = node_id
+        self._owner_by_writer: dict[str, str | None] = {}
+
+    def own(self) -> str:
+        """Return the id to write under. The first call takes an unused id, or makes up an id."""
+        if self.current is None:
+            self.current = self.unused.pop(0) if self.unused else new_id()
+        return self.current
+
+    def hand_over(self, successor_id: str) -> None:
+        """Give all of this node's writer ids to another node."""
+        if self.current is None and not self.unused:
+            return
+
+        # Each transfer is itself a write under the current id, so that id must go last.
+        current = self.own()
+        for writer in [*self.unused, current]:
+            self._table.write(current, Owner(writer), successor_id)
+
+    def offer_unused_id(self, node_id: str) -> None:
+        """Give an unused writer id to a joining node, unless it has already been given one."""
+        # If this node has not written yet, it needs one of the ids itself.
+        ids_to_keep = 1 if self.current is None else 0
+        has_surplus = len(self.unused) > ids_to_keep
+        if has_surplus and node_id not in self._owner_by_writer.values():
+            self._table.write(self.own(), Owner(self.unused[-1]), node_id)
+
+    def on_change(self, writer: str, owner_id: str | None) -> None:
+        """Record the new owner of a writer id. None means that the Owner row has been removed."""
+        self._owner_by_writer[writer] = owner_id
+
+        if writer == self.current:
+            self.current = None
+        if writer in self.unused:
+            self.unused.remove(writer)
+
+        if owner_id == self._node_id:
+            self.unused.append(writer)
