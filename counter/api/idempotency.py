@@ -1,4 +1,4 @@
-"""The Idempotency-Key header, which makes a retried write count once, and its two companions.
+"""The Idempotency-Key header, which makes a retried write count once, and two optional headers.
 
     Idempotency-Key: order-4711
     Idempotency-TTL: 120               A retry is recognized for this many seconds.
@@ -8,7 +8,7 @@ Idempotency-Time guards against a node that freezes with a request in its socket
 up and retries elsewhere, and the key has expired by the time the node wakes up. The header lets the
 node see that the request is too old to count.
 
-This module only parses the headers. crdt/retries/deduplicator.py recognizes the retries.
+This module only parses the headers. crdt/retries/ recognizes the retries.
 """
 
 import base64
@@ -18,7 +18,7 @@ from dataclasses import replace
 
 from counter.api.params import DECIMAL, parse_integer
 from counter.api.router import Request
-from counter.crdt.retries.deduplicator import NO_QUOTA, PUBLIC_QUOTA, IdempotencyKey
+from counter.crdt.retries.records import NO_QUOTA, PUBLIC_QUOTA, IdempotencyKey
 from counter.errors import Invalid, Reason, Rejected
 from counter.model.names import DAY_S
 from counter.model.windows import MAX_AHEAD_S, Calendar
@@ -31,13 +31,13 @@ VALID_KEY = re.compile("[!-~]{1,255}")
 MIN_TTL_S = 60
 MAX_TTL_S = 40 * DAY_S
 
-DIGEST_BYTES = 12
-TENANT_DIGEST_BYTES = 6
+HASH_BYTES = 12
+TENANT_HASH_BYTES = 6
 LONG_LIVED_QUOTA = "long"
 
 # The counter, amount, member and window of an entry. Nodes compare hashes of these plain tuples,
 # so their form is part of the peer protocol.
-Fingerprint = tuple[str, int, str, int]
+Description = tuple[str, int, str, int]
 
 
 def with_key(node: Node, request: Request, write: Write) -> Write:
@@ -52,22 +52,21 @@ def with_key(node: Node, request: Request, write: Write) -> Write:
     if "idempotency-ttl" in headers:
         ttl_s = parse_integer("Idempotency-TTL", headers["idempotency-ttl"], MIN_TTL_S, MAX_TTL_S)
 
-    # A retry may list its entries in another order.
-    fingerprints = sorted([_fingerprint(node.store.calendar, entry) for entry in write.entries])
-    first_counter, *_ = fingerprints[0]
+    # The entries are sorted for the hash, because a retry may list them in another order.
+    descriptions = [_describe(node.store.calendar, entry) for entry in write.entries]
+    first_counter, *_ = min(descriptions)
     tenant = _find_tenant(request.grant, first_counter)
     namespace = _find_namespace(request.grant, tenant, first_counter)
     key = IdempotencyKey(
-        digest=_digest(namespace, text),
-        global_digest=_digest(ALL_COUNTERS, text) if namespace else "",
-        request=_digest((write.action.value, fingerprints)),
+        key_hash=_hash(namespace, text),
+        bare_key_hash=_hash(ALL_COUNTERS, text) if namespace else "",
+        request_hash=_hash((write.action.value, sorted(descriptions))),
         ttl_s=ttl_s,
         quota=_choose_quota(tenant, is_long_lived=ttl_s > default_ttl_s),
         sent_at=_parse_sent_at(headers),
+        ranks=_rank_entries(write.entries, descriptions),
     )
-    return replace(
-        write, idempotency_key=key, entries=_with_sort_indexes(node.store.calendar, write.entries)
-    )
+    return replace(write, idempotency_key=key)
 
 
 def parse_public_key(request: Request) -> IdempotencyKey | None:
@@ -83,8 +82,8 @@ def parse_public_key(request: Request) -> IdempotencyKey | None:
     text = _parse_key_text(headers[KEY_HEADER])
     counter = request.name.counter
     return IdempotencyKey(
-        digest=_digest(PUBLIC_QUOTA, request.grant.is_anonymous, counter, text),
-        request=_digest(counter),
+        key_hash=_hash(PUBLIC_QUOTA, request.grant.is_anonymous, counter, text),
+        request_hash=_hash(counter),
         ttl_s=MIN_TTL_S,
         quota=PUBLIC_QUOTA,
         sent_at=_parse_sent_at(headers),
@@ -98,19 +97,18 @@ def check_sent_at(key: IdempotencyKey, now: float) -> None:
         raise Rejected(Reason.TIME_IN_FUTURE, detail, time=round(now, 3))
 
 
-def _with_sort_indexes(calendar: Calendar, entries: list[Entry]) -> list[Entry]:
-    """Return the entries of a keyed write in the same order, each with its `sort_index`."""
+def _rank_entries(entries: list[Entry], descriptions: list[Description]) -> list[int]:
+    """Return the place that each entry would have if the entries were sorted."""
     if len(entries) == 1:
-        return entries
+        return [0]
 
-    def canonical_order(position: int) -> tuple[Fingerprint, tuple[float, ...]]:
-        entry = entries[position]
-        return _fingerprint(calendar, entry), entry.at or ()
+    def sort_key(position: int) -> tuple[Description, tuple[float, ...]]:
+        return descriptions[position], entries[position].at or ()
 
-    copies = entries.copy()
-    for sort_index, position in enumerate(sorted(range(len(entries)), key=canonical_order)):
-        copies[position] = entries[position].with_sort_index(sort_index)
-    return copies
+    ranks = [0] * len(entries)
+    for rank, position in enumerate(sorted(range(len(entries)), key=sort_key)):
+        ranks[position] = rank
+    return ranks
 
 
 def _parse_key_text(header: str) -> str:
@@ -131,14 +129,14 @@ def _parse_sent_at(headers: dict[str, str]) -> float | None:
     return round(float(text), 3)  # An idempotency record stores milliseconds.
 
 
-def _fingerprint(calendar: Calendar, entry: Entry) -> Fingerprint:
+def _describe(calendar: Calendar, entry: Entry) -> Description:
     """Return the parts of an entry that a retry has to repeat."""
     # Without ?at, a retry is the same request even if a new window has begun since.
     window = calendar.window_at(entry.name.width, entry.at.first) if entry.at else 0
     return entry.name.counter, entry.amount, entry.member or "", window
 
 
-def _digest(*values: object, size: int = DIGEST_BYTES) -> str:
+def _hash(*values: object, size: int = HASH_BYTES) -> str:
     """Hash some values to `size` bytes, and return the hash in Base64."""
     hashed = hashlib.blake2b(ascii(values).encode(), digest_size=size)
     return base64.b64encode(hashed.digest()).decode()
@@ -165,12 +163,12 @@ def _find_namespace(grant: Grant, tenant: str, counter: str) -> str:
 
 
 def _choose_quota(tenant: str, *, is_long_lived: bool) -> str:
-    """Return the quota that a key counts toward; see store/key_limits.py.
+    """Return the quota that a key counts toward; see crdt/retries/quotas.py.
 
     Neither one tenant's keys nor long-lived keys may use up the node's capacity for keys.
     """
     if tenant:
-        return _digest(tenant, size=TENANT_DIGEST_BYTES)
+        return _hash(tenant, size=TENANT_HASH_BYTES)
     if is_long_lived:
         return LONG_LIVED_QUOTA
     return NO_QUOTA

@@ -6,7 +6,6 @@ state.py        What the lock guards: the table and its indexes.
 limits.py       The reasons to reject a write.
 capacity.py     The limits on counters and windows.
 widths.py       The limit on different widths.
-key_limits.py   The limits on idempotency keys.
 snapshots.py    Copying counters for reports.
 garbage.py      Removing the rows that no longer count.
 """

@@ -1,136 +1,163 @@
-"""Idempotency keys: what every node remembers about a request, so that a retry counts only once.
+"""Recognizing a retry by its idempotency key.
 
-A write with an Idempotency-Key leaves an *idempotency record*, which is replicated along with the
-rows. A node that has the record answers a retry without counting it. But a retry can outrun
-replication:
+The store calls find_earlier_attempt() before a write. If there is an earlier attempt, the write is
+a retry and changes nothing. Otherwise the store applies the write, and then calls remember().
+
+That is enough unless a retry outruns replication. Then two nodes count the same request, and one of
+the two copies is taken back:
 
     1. A adds 5 to its subtotal and writes a record. The response to the client is lost.
     2. The client retries at B, which has no record yet. B also adds 5 and writes a record.
     3. Some node receives both records. The record with the higher write id wins, say B's.
-    4. That node writes an *undo*, which subtracts 5 from A's subtotal; see crdt/resets.py.
+    4. That node writes an *undo*, a row that subtracts 5 from A's subtotal; see crdt/resets.py.
 
-If the nodes have access tokens, each key has a *namespace*, so that two tenants can both use the
-key "event-1". Another request with the same key is an error only within that namespace. But the
-same request with the same key is a retry in any namespace, since the tokens may have changed.
-
-A record refers to subtotals by number and contains no counter names. It can therefore outlive a
-deleted counter without preserving the counter's name.
+Several nodes may write an undo for the same increment. The increment is still subtracted only once.
 """
 
 import math
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
+from counter.crdt.resets import Corrections
+from counter.crdt.retries import quotas
 from counter.crdt.retries.keylog import KeyLog
-from counter.crdt.retries.pages import Addition, Page, Record, SeqRange, clip, retry_term
-from counter.crdt.row_keys import Subtotal
+from counter.crdt.retries.pages import Page, SeqRange, clip
+from counter.crdt.retries.records import (
+    PUBLIC_QUOTA,
+    IdempotencyKey,
+    Increment,
+    Record,
+    encode_increments,
+    term_for_any_namespace,
+)
+from counter.crdt.row_keys import Duplicate, Subtotal
 from counter.crdt.table import MAX_SEQ, Table, Vector, WriteId
+from counter.crdt.writer_ids import WriterIds
 from counter.errors import Reason, Rejected
-
-NO_QUOTA = "-"  # The quota of the keys that only the node's total capacity limits.
-PUBLIC_QUOTA = "public"  # The quota of all callers that have only the `count` permission.
+from counter.model.windows import MAX_SKEW_S
 
 
-@dataclass(slots=True)
-class IdempotencyKey:
-    """The Idempotency-Key of a request.
+@dataclass(frozen=True)
+class Attempt:
+    """An earlier attempt of a request.
 
     Attributes:
-        digest: A hash of the key and of its namespace, such as tokens/acme/.
-        request: A hash of what the request asks for, which tells a retry from a reuse of the key.
-        ttl_s: How long a retry is recognized, in seconds.
-        quota: The name of a group of keys, such as a tenant's, that may use only part of the
-            node's capacity.
-        sent_at: The Unix time of the client's first attempt, if the client gave that time.
-        global_digest: The digest without the namespace, as a node without tokens computes it. It
-            is empty if it would equal `digest`.
+        id: The id of the write that it made.
+        skipped: The positions, in the retry, of the entries that a lenient batch has not counted.
     """
 
-    digest: str
-    request: str
-    ttl_s: float
-    quota: str = NO_QUOTA
-    sent_at: float | None = None
-    global_digest: str = ""
+    id: WriteId
+    skipped: list[int]
 
 
-class IdempotencyRecords:
-    """The idempotency records that this node has. Not thread-safe.
+class Deduplicator:
+    """This node's idempotency records. Not thread-safe. All times are Unix time in seconds.
 
     Args:
-        table: Numbers the records, and has the version vector that covers them.
-        on_drop: Called with the range of each page from which records have expired.
+        table: Gives each record a sequence number, so that version vectors cover records too.
+        corrections: Writes the undos.
+        writer_ids: Gives the id under which records and undos are written.
+        capacity: The value of --max-idempotency-keys.
+        on_drop: Told which records have expired, so that the data file can delete them too.
 
     Attributes:
         log: Holds the records, and knows their total size.
-        cluster_time: The Unix time that most nodes' clocks showed a few seconds ago. It starts at
-            the epoch, so nothing expires by this time until the node has joined.
-        dropped_until: The Unix time up to which expired records have been dropped.
+        cluster_time: The time that most nodes' clocks showed a few seconds ago. It is 0 until this
+            node has joined, so that no record expires before then.
     """
 
-    def __init__(self, table: Table, on_drop: Callable[[SeqRange], None]) -> None:
+    def __init__(
+        self,
+        *,
+        table: Table,
+        corrections: Corrections,
+        writer_ids: WriterIds,
+        capacity: int,
+        on_drop: Callable[[SeqRange], None],
+    ) -> None:
         self.log = KeyLog(on_drop)
         self.cluster_time = 0.0
-        self.dropped_until = 0.0
         self._table = table
-        self._duplicates: dict[str, list[Addition]] = defaultdict(list)  # By writer.
+        self._corrections = corrections
+        self._writer_ids = writer_ids
+        self._capacity = capacity
+        self._dropped_until = 0.0  # The latest expiry time of any record that has been dropped.
+        self._to_undo: dict[str, list[Increment]] = defaultdict(list)  # By writer.
 
-    # Recognizing a retry
+    # Before a write
 
-    def find_attempts(self, key: IdempotencyKey, now: float) -> list[Record]:
-        """Return the records of the writes that a request is a retry of. A new request has none.
+    def find_earlier_attempt(self, key: IdempotencyKey, now: float) -> Attempt | None:
+        """Return the attempt that a request is a retry of, or None if the request is new.
 
         Raises:
             Rejected: The key is in use for a different request.
         """
-        attempts = []
-        is_used_by_other_request = False
-        for record in self._find_candidates(key):
-            write_id = WriteId(record.writer, record.seq)
-            is_being_merged = not write_id.is_in(self._table.vector)  # See merge() below.
-            if record.expires_at <= now or is_being_merged:
-                continue
-            if record.request == key.request:
-                attempts.append(record)
-            elif record.digest == key.digest:
-                is_used_by_other_request = True
+        records = [record for record in self._find_records(key) if self._is_in_force(record, now)]
+        if not records:
+            return None
 
-        if is_used_by_other_request and not attempts:
+        attempts = [record for record in records if record.request_hash == key.request_hash]
+        if attempts:
+            return _combine_attempts(attempts, key)
+        if any(record.key_hash == key.key_hash for record in records):
             raise Rejected(Reason.KEY_REUSED, "this key was used for a different request")
-        return attempts
+        return None  # The other request has the same key, but in another namespace.
 
-    def _find_candidates(self, key: IdempotencyKey | Record) -> list[Record]:
-        """Return the records that may be for the same request, whatever tokens their nodes had."""
-        in_same_namespace = self.log.find(key.digest)
-        without_namespace = self.log.find(key.global_digest) if key.global_digest else []
-        in_any_namespace = self.log.find(retry_term(key.global_digest or key.digest, key.request))
-        return in_same_namespace + without_namespace + in_any_namespace
+    def _is_in_force(self, record: Record, now: float) -> bool:
+        # During a merge, records arrive before the rows that they describe; see add_page().
+        have_rows_arrived = WriteId(record.writer, record.seq).is_in(self._table.vector)
+        return have_rows_arrived and now < record.expires_at
+
+    def _find_records(self, key: IdempotencyKey | Record) -> list[Record]:
+        """Return the records that may be for the same request as a key or another record.
+
+        The first lookup is enough if all nodes have the same access tokens. The other two are for a
+        retry at a node whose tokens differ, and which therefore gives the key another namespace.
+        """
+        in_same_namespace = self.log.find(key.key_hash)
+        without_namespace = self.log.find(key.bare_key_hash) if key.bare_key_hash else []
+        term = term_for_any_namespace(key.bare_key_hash or key.key_hash, key.request_hash)
+        in_other_namespace = self.log.find(term)
+        return in_same_namespace + without_namespace + in_other_namespace
+
+    # After a write
 
     def remember(
         self,
-        writer: str,
         key: IdempotencyKey,
+        increments: Mapping[int, Increment],
+        skipped: Iterable[int],
         now: float,
-        additions: list[Addition],
-        skipped: list[int],
     ) -> None:
-        """Write the record of a keyed write. `skipped` has the sort indexes of skipped entries."""
+        """Write the record of a request that this node has just applied.
+
+        Args:
+            key: The request's key, which must have passed check_limits().
+            increments: What the entries of the request have added, by their positions.
+            skipped: The positions of the entries that a lenient batch has not counted.
+            now: The time of the write.
+        """
+        if key.quota == PUBLIC_QUOTA and quotas.is_full(self.log, self._capacity, PUBLIC_QUOTA):
+            return  # The write counts without its key, or one visitor could stop all page views.
+
         # Nodes accept a retry until `sent_at` plus the TTL, so the record must last that long too.
         created_at = now if key.sent_at is None else max(now, key.sent_at)
+        by_rank = {key.ranks[position]: increment for position, increment in increments.items()}
+        writer = self._writer_ids.own()
         record = Record(
             seq=self._table.issue_seq(writer),
             writer=writer,
-            digest=key.digest,
-            request=key.request,
+            key_hash=key.key_hash,
+            request_hash=key.request_hash,
             quota=key.quota,
             created_at=round(created_at, 3),
             ttl_s=key.ttl_s,
-            additions=" ".join([addition.encode() for addition in additions]),
-            global_digest=key.global_digest,
-            skipped=" ".join(map(str, skipped)),
+            increments=encode_increments(by_rank),
+            bare_key_hash=key.bare_key_hash,
+            skipped=" ".join([str(key.ranks[position]) for position in skipped]),
         )
-        self._note_duplicates(record)
+        self._note_duplicates(record)  # A merge that is under way may have the same request.
         self.log.append([record])
 
     # Replicating
@@ -143,64 +170,102 @@ class IdempotencyRecords:
         """Return the pages that a data file lacks once it has deleted the dropped ranges."""
         return self.log.pages_to_save(since, self._table.vector, dropped)
 
-    def merge(self, page: Page) -> None:
-        """Add one of a delta's pages. It takes effect when the table merges that delta."""
-        vector = self._table.vector
-        # The sender has already compared the records of its delta with each other.
-        has_other_writes = bool(vector)
-        unseen = range(vector.get(page.seqs.writer, 0) + 1, MAX_SEQ)
-        for part in clip(page, unseen):
-            if has_other_writes:
-                for record in part.unpack():
-                    self._note_duplicates(record)
-            self.log.append_page(part)
+    def add_page(self, page: Page) -> None:
+        """Add the records on one of a delta's pages, skipping those that this node already has.
 
-    # Finding the retries that were counted twice
+        The records take effect once the table has merged the delta. Then call undo_duplicates().
+        """
+        vector = self._table.vector
+        # An empty node has nothing to compare the records with. The sender has already compared
+        # them with each other, so they can stay compressed, which makes a start much quicker.
+        is_node_empty = not vector
+        unseen = range(vector.get(page.seqs.writer, 0) + 1, MAX_SEQ)
+        for new_page in clip(page, unseen):
+            if not is_node_empty:
+                for record in new_page.unpack():
+                    self._note_duplicates(record)
+            self.log.append_page(new_page)
+
+    # Taking back a request that two nodes have both counted
 
     def _note_duplicates(self, new: Record) -> None:
-        """Note the additions that a record has in common with other writers' for the same key."""
-        for old in self._find_candidates(new):
+        """If another writer has counted the same request, note the increments of the loser."""
+        for old in self._find_records(new):
             if old.writer != new.writer:
-                lost, won = sorted([new, old])  # Every node sorts the records alike.
-                self._duplicates[lost.writer] += lost.additions_repeated_by(won)
+                loser, winner = sorted([new, old])  # Every node sorts the records alike.
+                if repeated := loser.increments_repeated_by(winner):
+                    self._to_undo[loser.writer] += repeated
 
-    def take_duplicates(self) -> dict[Subtotal, list[Addition]]:
-        """Return the additions that have proved to be duplicates since the last call."""
-        duplicates_by_subtotal: dict[Subtotal, list[Addition]] = {}
-        for writer, duplicates in self._duplicates.items():
-            if duplicates:
-                duplicates_by_subtotal.update(self._group_by_subtotal(writer, duplicates))
-        self._duplicates.clear()
-        return duplicates_by_subtotal
+    def undo_duplicates(self) -> None:
+        """Write the undos for all increments that have been noted as duplicates."""
+        for writer, increments in self._to_undo.items():
+            for subtotal, duplicates in self._group_by_subtotal(writer, increments).items():
+                if remaining := self._corrections.not_yet_undone(subtotal, duplicates):
+                    self._corrections.undo(self._writer_ids.own(), subtotal, remaining)
+        self._to_undo.clear()
 
     def _group_by_subtotal(
-        self, writer: str, additions: list[Addition]
-    ) -> dict[Subtotal, list[Addition]]:
-        """Group a writer's additions by subtotal, unless the subtotal has been deleted."""
-        # A subtotal's row is at least as new as each addition to it, so older rows can be skipped.
-        oldest_seq = min(addition.seq for addition in additions)
+        self, writer: str, increments: list[Increment]
+    ) -> dict[Subtotal, set[Duplicate]]:
+        """Find the subtotal of each of a writer's increments, unless it has been deleted since."""
+        # A subtotal's row is at least as new as each of its increments, so older rows are skipped.
+        oldest_seq = min(increment.seq for increment in increments)
         subtotals_by_start = {}
         for row in self._table.rows_after(writer, oldest_seq - 1):
             if isinstance(row.key, Subtotal) and row.value is not None:
                 subtotals_by_start[row.key.start] = row.key
 
-        additions_by_subtotal: dict[Subtotal, list[Addition]] = defaultdict(list)
-        for addition in additions:
-            subtotal = subtotals_by_start.get(addition.start)
-            if subtotal is not None:
-                additions_by_subtotal[subtotal].append(addition)
-        return additions_by_subtotal
+        groups: dict[Subtotal, set[Duplicate]] = defaultdict(set)
+        for increment in increments:
+            if subtotal := subtotals_by_start.get(increment.subtotal_start):
+                groups[subtotal].add(Duplicate(increment.seq, increment.window, increment.amount))
+        return groups
 
-    # Expiry
+    # Limits and expiry
 
-    def expire_oldest(self, before: float) -> bool:
-        """Drop a few of the records that have expired by a Unix time.
+    def check_limits(self, key: IdempotencyKey, now: float) -> None:
+        """Raise Rejected if a new request is too old, or if there is no room for its record.
+
+        Expired records normally stay until every peer has them, but a full node drops them at once.
+        """
+        if key.sent_at is not None and key.sent_at + key.ttl_s <= self._forgotten_until(now):
+            detail = "this request is older than its key's TTL, and so it may have counted before"
+            raise Rejected(Reason.KEY_TOO_OLD, detail, time=round(now, 3))
+
+        if key.quota == PUBLIC_QUOTA:
+            return  # A public write needs no room; see remember().
+        while quotas.is_full(self.log, self._capacity, key.quota):
+            # This node's clock may be ahead, so it is trusted only as far as the cluster agrees.
+            has_dropped_some = self.expire_some(before=min(now, self.cluster_time + MAX_SKEW_S))
+            if not has_dropped_some:
+                raise quotas.keys_full(self.log, self._capacity)
+
+    def _forgotten_until(self, now: float) -> float:
+        """Return the time up to which expired records may have been dropped, on any node."""
+        # If this node's clock was ahead for a while, it may have dropped some records early.
+        dropped_until = min(self._dropped_until, self.cluster_time + MAX_SKEW_S)
+        return max(now, self.cluster_time, dropped_until)
+
+    def usage_ratio(self) -> float:
+        """Return how close this node is to rejecting some caller's keys, which it does at 1."""
+        return quotas.usage_ratio(self.log, self._capacity)
+
+    def expire_some(self, before: float) -> bool:
+        """Drop up to a page of the records that have expired by a time.
 
         Returns:
             Whether there were any. If so, call again, because there may be more.
         """
-        # Going by whole seconds, a full node repacks a page once a second, and not for each write.
+        # Rounding down makes a full node repack a page once a second, instead of for every write.
         expired = self.log.remove_expired(math.floor(before))
         for record in expired:
-            self.dropped_until = max(self.dropped_until, record.expires_at)
+            self._dropped_until = max(self._dropped_until, record.expires_at)
         return bool(expired)
+
+
+def _combine_attempts(records: list[Record], key: IdempotencyKey) -> Attempt:
+    """Return the outcome of a request, given the record of each node that has counted it."""
+    winner = max(records)
+    never_counted = set.intersection(*[record.skipped_ranks() for record in records])
+    skipped = [position for position, rank in enumerate(key.ranks) if rank in never_counted]
+    return Attempt(WriteId(winner.writer, winner.seq), skipped)

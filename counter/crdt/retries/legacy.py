@@ -1,6 +1,6 @@
 """Up to version 4.1, nodes saved and sent each idempotency record as a row of the table:
 
-    [seq, seq, writer, digest + writer, "request quota created_at ttl_s additions"]
+    [seq, seq, writer, key_hash + writer, "request_hash quota created_at ttl_s increments"]
 
 This module converts between those rows and pages, for old data files and for old peers.
 """
@@ -12,10 +12,11 @@ from itertools import groupby
 from typing import Any
 
 from counter.crdt.decoding import parse_row
-from counter.crdt.retries.pages import PAGE_SIZE, Page, Record, pack
+from counter.crdt.retries.pages import PAGE_SIZE, Page, pack
+from counter.crdt.retries.records import Record
 from counter.crdt.table import Row
 
-RUN_SIZE = 20_000  # parse_rows() has no more than this many records unpacked at a time.
+RUN_SIZE = 20_000  # parse_rows() sorts this many records at a time, which bounds its memory.
 
 
 def reads_pages(version: str) -> bool:
@@ -28,8 +29,8 @@ def to_rows(pages: Iterable[Page]) -> Iterator[list[Any]]:
     by_writer = groupby(pages, key=lambda page: page.seqs.writer)
     for record in heapq.merge(*[_consume(deque(run)) for _, run in by_writer]):
         times = f"{record.created_at:.3f} {record.ttl_s:.10g}"
-        value = f"{record.request} {record.quota} {times} {record.additions}"
-        yield [record.seq, record.seq, record.writer, record.digest + record.writer, value]
+        value = f"{record.request_hash} {record.quota} {times} {record.increments}"
+        yield [record.seq, record.seq, record.writer, record.key_hash + record.writer, value]
 
 
 def parse_rows(arrays: Iterable[Any]) -> tuple[list[Row], list[Page]]:
@@ -63,9 +64,17 @@ def _parse_record(fields: Any) -> Record | None:
     """Return the record in an old row, or None for any other kind of row."""
     match fields:
         case [version, int(seq), str(writer), str(key), str(value)] if version == seq:
-            request, quota, time, ttl, additions = value.split(" ", maxsplit=4)
-            digest = key.removesuffix(writer)
-            return Record(seq, writer, digest, request, quota, float(time), float(ttl), additions)
+            request_hash, quota, created_at, ttl_s, increments = value.split(" ", maxsplit=4)
+            return Record(
+                seq=seq,
+                writer=writer,
+                key_hash=key.removesuffix(writer),
+                request_hash=request_hash,
+                quota=quota,
+                created_at=float(created_at),
+                ttl_s=float(ttl_s),
+                increments=increments,
+            )
     return None
 
 

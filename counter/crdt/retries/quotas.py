@@ -1,0 +1,50 @@
+"""How the callers share --max-idempotency-keys, so that none of them can lock the others out.
+
+Each key counts toward a *quota*, such as that of its tenant; api/idempotency.py chooses which. A
+quota is full once it holds as many keys as the node still has room for. With a capacity of 100:
+
+    1. Tenant A can store 50 keys, which leaves room for 50.
+    2. Tenant B can then store 25 keys, which leaves room for 25.
+    3. Keys without a quota can fill the rest.
+
+In each function, `capacity` is the value of --max-idempotency-keys.
+"""
+
+from counter.crdt.retries.keylog import KeyLog
+from counter.crdt.retries.records import NO_QUOTA, PUBLIC_QUOTA
+from counter.errors import Reason, Rejected
+
+PUBLIC_FRACTION = 0.1  # Anyone can send a public write, so their keys may fill only this share.
+RETRY_AFTER_S = 10
+
+
+def is_full(log: KeyLog, capacity: int, quota: str) -> bool:
+    """Return whether a quota has no room for another key."""
+    room = capacity - log.size
+    if quota == NO_QUOTA:
+        return room <= 0
+
+    used = log.size_by_quota[quota]
+    if quota == PUBLIC_QUOTA and used >= PUBLIC_FRACTION * capacity:
+        return True
+    return used >= room
+
+
+def usage_ratio(log: KeyLog, capacity: int) -> float:
+    """Return how close the node is to rejecting some caller's keys, which it does at 1."""
+    limited = log.size_by_quota.keys() - {NO_QUOTA, PUBLIC_QUOTA}
+    largest = max((log.size_by_quota[quota] for quota in limited), default=0)
+    return (log.size + largest) / capacity
+
+
+def keys_full(log: KeyLog, capacity: int) -> Rejected:
+    """Return the error for a key whose quota is full."""
+    option = "--max-idempotency-keys"
+    if log.size < capacity:
+        detail = (
+            f"raise {option}, which is {capacity}: keys with a long TTL,"
+            " or from a token with a prefix, may fill only half of it"
+        )
+    else:
+        detail = f"this node has reached {option}, which is {capacity}"
+    return Rejected(Reason.KEYS_FULL, detail, wait_s=RETRY_AFTER_S, option=option)
