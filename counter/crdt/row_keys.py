@@ -1,7 +1,7 @@
 """The types of row in the table. The class of a row's key says what the row's value means.
 
     key          value                                                     explained in
-    Subtotal     Amounts: what one writer has added to each window         counts.py
+    Subtotal     Amounts: what one writer has added to each window         sums.py
     ResetValue   int: the value to which a reset has set a window          resets.py
     Baseline     Amounts: how much of a subtotal a reset has erased        resets.py
     Undo         Duplicates: the increments that were counted twice        retries/

@@ -25,13 +25,11 @@ class WriterIds:
     Attributes:
         current: The id that this node writes under, or None until its first write.
         unused: The other ids that this node owns, in the order in which it received them.
-        is_closed: Whether the node is shutting down, and so accepts no more writes from clients.
     """
 
     def __init__(self, table: Table, node_id: str) -> None:
         self.current: str | None = None
         self.unused: list[str] = []
-        self.is_closed = False
         self._table = table
         self._node_id = node_id
         self._owner_by_writer: dict[str, str | None] = {}

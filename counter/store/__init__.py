@@ -3,6 +3,7 @@
 store.py        Applying a write, reading a count, and merging a peer's rows. Start here.
 operations.py   The records that describe a write.
 state.py        What the lock guards: the table and its indexes.
+resetting.py    Applying a reset or a deletion.
 limits.py       The reasons to reject a write.
 capacity.py     The limits on counters and windows.
 widths.py       The limit on different widths.

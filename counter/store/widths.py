@@ -27,5 +27,5 @@ def admit(width: Width, unusual: set[Width]) -> None:
 
 def list_unusual(state: State) -> set[Width]:
     """Return the unusual widths that a store has, or once had. This needs the store's lock."""
-    suffixes = [*state.counts.by_newest_window, *state.cutoffs.suffixes()]
+    suffixes = [*state.index.by_newest_window, *state.cutoffs.suffixes()]
     return {suffix.width for suffix in suffixes if suffix.width.size not in USUAL_SIZES}
