@@ -5,9 +5,9 @@ the counts of twenty posts without a token, and a counter that does not exist re
 """
 
 from counter.api import freshness, readiness, reads
+from counter.api.accuracy import describe_accuracy
 from counter.api.periods import Period, parse_period
 from counter.api.router import Request
-from counter.api.unique_counters import describe_accuracy
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
 from counter.model.names import PLAIN, Name, parse_name

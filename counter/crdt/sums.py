@@ -11,6 +11,8 @@ twice, part of a subtotal no longer counts. resets.py works out what remains of 
 """
 
 from counter.crdt import blocks
+from counter.crdt.aggregators import Aggregator
+from counter.crdt.blocks import AmountsByBlock
 from counter.crdt.resets import Corrections
 from counter.crdt.retries.records import Increment
 from counter.crdt.row_keys import Subtotal
@@ -18,7 +20,7 @@ from counter.crdt.subtotals import NetSubtotal, SubtotalIndex
 from counter.crdt.table import Row, Table
 
 
-class Sums:
+class Sums(Aggregator):
     """Adds amounts to counters, and adds up their subtotals. Not thread-safe."""
 
     def __init__(self, table: Table, index: SubtotalIndex, corrections: Corrections) -> None:
@@ -26,7 +28,7 @@ class Sums:
         self._index = index
         self._corrections = corrections
 
-    def add(self, writer: str, counter: str, window: int, amount: int) -> Increment:
+    def add(self, writer: str, counter: str, window: int, value: int, now: float) -> Increment:
         """Add an amount to a writer's subtotal of a counter, and return what has been added.
 
         A subtotal is created if the writer has none for the window, or if a reset has closed it.
@@ -34,9 +36,9 @@ class Sums:
         for subtotal in self._index.of_block(counter, window):
             key = subtotal.key
             if key.writer == writer and self._corrections.is_open(key):
-                row = self._add_to_subtotal(subtotal, window, amount)
-                return Increment(key.start, window, row.seq, amount)
-        return self.create(writer, counter, window, amount)
+                row = self._add_to_subtotal(subtotal, window, value)
+                return Increment(key.start, window, row.seq, value)
+        return self.create(writer, counter, window, value)
 
     def create(self, writer: str, counter: str, window: int, amount: int) -> Increment:
         """Begin a new subtotal with an amount in one window."""
@@ -65,3 +67,7 @@ class Sums:
             if position < len(values):
                 count += values[position]
         return count
+
+    def total(self, subtotals: AmountsByBlock, period: range) -> int | None:
+        """Return the sum over a range of windows, or None if none of them has been written."""
+        return blocks.total(subtotals, period)
