@@ -142,7 +142,6 @@ class SubtotalIndex:
             self._stale.clear()  # Unlike pop(), this frees the memory of the dictionary.
 
     def _refresh(self, counter: str) -> None:
-        self._names.sort()  # Doing this early spares the next listing a long sort.
         subtotals = self._by_counter.setdefault(counter, [])
 
         with_other_windows = []
@@ -156,6 +155,7 @@ class SubtotalIndex:
 
         if with_other_windows:
             self._replace(subtotals, with_other_windows, suffix_of(counter))
+            self._names.sort()  # The counter may be new. This saves the next listing a long sort.
         if not subtotals:
             del self._by_counter[counter]
             self._names.remove(counter)

@@ -10,6 +10,8 @@ counting itself is done by the kind's Aggregator; see crdt/aggregators.py.
 
 from typing import NamedTuple
 
+MAX_EXACT = 10_000  # Up to this count, even a kind that has estimates is exact.
+
 
 class Kind(NamedTuple):
     """What a counter counts.
@@ -18,22 +20,18 @@ class Kind(NamedTuple):
         tag: What follows the width in the names of such counters.
         is_additive: Whether increments are amounts that add up. Only then can a counter have bounds
             or be reset to a number other than 0.
-        max_exact: The count above which counts are estimates, or None if they never are.
+        has_estimates: Whether a count can be an estimate, so that responses have to say if it is.
     """
 
     tag: str
     is_additive: bool
-    max_exact: int | None
-
-    @property
-    def has_estimates(self) -> bool:
-        return self.max_exact is not None
+    has_estimates: bool
 
     def is_exact(self, count: int) -> bool:
-        return self.max_exact is None or count <= self.max_exact
+        return count <= MAX_EXACT or not self.has_estimates
 
 
-SUM = Kind(tag="", is_additive=True, max_exact=None)
-UNIQUE = Kind(tag=":unique", is_additive=False, max_exact=10_000)
+SUM = Kind(tag="", is_additive=True, has_estimates=False)
+UNIQUE = Kind(tag=":unique", is_additive=False, has_estimates=True)
 
 KIND_BY_TAG = {kind.tag: kind for kind in (SUM, UNIQUE)}
