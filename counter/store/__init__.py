@@ -1,7 +1,7 @@
 """The counters of one node, behind one lock.
 
 store.py        Applying a write, reading a count, and merging a peer's rows. Start here.
-operations.py   The records that describe a write.
+operations.py   A write, its entries and its result.
 state.py        What the lock guards: the table and its indexes.
 resetting.py    Applying a reset or a deletion.
 limits.py       The reasons to reject a write.

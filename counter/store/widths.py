@@ -8,24 +8,31 @@ Usual widths such as 15m are few, and are exempt, so that such a caller cannot b
 """
 
 from counter.errors import Invalid
-from counter.model.names import PLAIN, Width
+from counter.model.names import PLAIN, Name, Width
 from counter.store.state import State
 
 USUAL_SIZES = {PLAIN.size, *range(1, 31), 45, 60, 90, 365}  # in any unit
 MAX_UNUSUAL_WIDTHS = 50
 
 
-def admit(width: Width, unusual: set[Width]) -> None:
-    """Add a width to a set of unusual widths, or raise Invalid if the set is full."""
-    if width not in unusual and len(unusual) >= MAX_UNUSUAL_WIDTHS:
+def admit(state: State, name: Name, new_widths: set[Width]) -> None:
+    """Raise Invalid if the store has no room for a name's unusual width. This needs the lock.
+
+    `new_widths` has the widths that earlier entries of the same write add, and gains this one.
+    """
+    if name.suffix in state.index.by_newest_window:
+        return  # Some counter already has this width.
+
+    unusual = _list_unusual(state) | new_widths
+    if name.width not in unusual and len(unusual) >= MAX_UNUSUAL_WIDTHS:
         raise Invalid(
-            f"this node has too many different widths to accept {width.text};"
+            f"this node has too many different widths to accept {name.width.text};"
             " use a width with a number of up to 30, such as 15m or 1d"
         )
-    unusual.add(width)
+    new_widths.add(name.width)
 
 
-def list_unusual(state: State) -> set[Width]:
-    """Return the unusual widths that a store has, or once had. This needs the store's lock."""
+def _list_unusual(state: State) -> set[Width]:
+    """Return the unusual widths that a store has, or once had."""
     suffixes = [*state.index.by_newest_window, *state.cutoffs.suffixes()]
     return {suffix.width for suffix in suffixes if suffix.width.size not in USUAL_SIZES}
