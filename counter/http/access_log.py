@@ -22,7 +22,7 @@ SAFE_IN_PATH = "/%@:,()+"
 
 
 def call_and_log(handle: App, request: HttpRequest, client_host: str) -> Response:
-    """Return handle(request), and log the request. A peer's is logged only if it is refused."""
+    """Return handle(request), and log the request. Peers are logged only when refused."""
     began_at = time.perf_counter()
 
     def log_request(status: int) -> None:
