@@ -4,18 +4,21 @@ from counter.commands import check
 from tests.helpers import UNREACHABLE
 
 
-def test_check_asks_for_health_and_with_wait_for_readiness(start_node, capsys):
+def test_check_passes_for_a_node_that_is_alive_but_not_ready(start_node, capsys):
     joining = start_node(peers=(UNREACHABLE,))
-    port = f"--port={joining.server.server_port}"
-    assert check([port]) == 0
+    assert check([f"--port={joining.server.server_port}"]) == 0
     assert capsys.readouterr().out == '{"status": "alive"}\n'
-    assert check([port, "--wait=0.1"]) == 1
+
+
+def test_check_with_wait_fails_for_a_node_that_is_not_ready_and_names_its_seed(start_node, capsys):
+    joining = start_node(peers=(UNREACHABLE,))
+    assert check([f"--port={joining.server.server_port}", "--wait=0.1"]) == 1
     assert UNREACHABLE in capsys.readouterr().err
 
 
 def test_check_takes_the_nodes_options_from_the_environment(node, monkeypatch, capsys):
     monkeypatch.setenv("COUNTER_PORT", str(node.server.server_port))
-    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")
+    monkeypatch.setenv("http_proxy", f"http://{UNREACHABLE}")  # must be ignored
     assert check(["--wait=60", "--host=::", "--insecure"]) == 0
     assert capsys.readouterr().out == '{"status": "ready", "alone": true}\n'
 

@@ -12,14 +12,20 @@ def test_all_options_have_defaults():
     assert parse_arguments([]) == Config()
 
 
+def to_flag(field_name):
+    """Return the flag for a field of Config, such as "--time-zone" for "time_zone"."""
+    return "--" + field_name.replace("_", "-")
+
+
 def test_help_lists_every_option_under_a_heading(capsys):
     with pytest.raises(SystemExit, match="0"):
         parse_arguments(["--help"])
+
     text = capsys.readouterr().out
     for option in dataclasses.fields(Config):
-        assert f"\n  --{option.name.replace('_', '-')} " in text
+        assert f"\n  {to_flag(option.name)} " in text
     for first_option, heading in SECTIONS.items():
-        assert f"\n{heading}:\n  --{first_option.replace('_', '-')} " in text
+        assert f"\n{heading}:\n  {to_flag(first_option)} " in text
 
 
 def test_some_options_can_be_repeated():
@@ -30,22 +36,27 @@ def test_some_options_can_be_repeated():
 
 def test_timeouts_may_be_zero():
     config = parse_arguments(["--join-timeout=0", "--drain-timeout=0"])
-    assert config.join_timeout == config.drain_timeout == 0
+    assert config.join_timeout == 0
+    assert config.drain_timeout == 0
 
 
 def test_arguments_override_the_environment_or_add_to_its_lists(monkeypatch):
     monkeypatch.setenv("COUNTER_PORT", "1")
     monkeypatch.setenv("COUNTER_CLUSTER", "my shop")
     monkeypatch.setenv("COUNTER_PEERS", "a:1, b:2")
+
     config = parse_arguments(["--port=2", "--peers=c:3"])
-    assert (config.port, config.cluster, config.peers) == (2, "my shop", ["a:1", "b:2", "c:3"])
+
+    assert config.port == 2
+    assert config.cluster == "my shop"
+    assert config.peers == ["a:1", "b:2", "c:3"]
 
 
 @pytest.mark.parametrize(
     "value, is_on",
     [("1", True), ("True", True), ("yes", True), ("off", False), ("0", False), ("", False)],
 )
-def test_a_switch_in_the_environment(monkeypatch, value, is_on):
+def test_a_switch_in_the_environment_accepts_the_usual_spellings(monkeypatch, value, is_on):
     monkeypatch.setenv("COUNTER_INSECURE", value)
     assert parse_arguments([]).insecure is is_on
 
@@ -63,33 +74,54 @@ def test_invalid_variable_is_refused_by_name(capsys, monkeypatch, variable, valu
 
 @pytest.mark.parametrize(
     "typo, meant",
-    [("PEER", "PEERS"), ("TIMEZONE", "TIME_ZONE"), ("DATA_FILE", "DATA"), ("keep", "KEEP")],
+    [
+        ("COUNTER_PEER", "COUNTER_PEERS"),
+        ("COUNTER_TIMEZONE", "COUNTER_TIME_ZONE"),
+        ("COUNTER_DATA_FILE", "COUNTER_DATA"),
+        ("COUNTER_keep", "COUNTER_KEEP"),
+    ],
 )
 def test_misspelled_variable_is_matched_with_its_option(typo, meant):
-    variable = f"COUNTER_{typo}"
-    assert find_misspelled_variables([variable]) == {variable: f"COUNTER_{meant}"}
+    assert find_misspelled_variables([typo]) == {typo: meant}
 
 
-def test_variables_of_other_programs_are_not_misspellings():
-    client = ["SERVERS", "TOKEN", "TIMEOUT", "CA"]
-    kubernetes = ["PORT_80_TCP_ADDR", "PEERS_PORT", "PEERS_SERVICE_HOST", "DATA_SERVICE_PORT_HTTP"]
-    variables = [f"COUNTER_{name}" for name in [*client, *kubernetes, "DATA", "VERSION"]]
-    assert find_misspelled_variables([*variables, "PEER"]) == {}
+def test_valid_and_unrelated_variables_are_not_misspellings():
+    variables = [
+        "COUNTER_DATA",  # spelled correctly
+        "COUNTER_VERSION",  # resembles no option
+        "PEER",  # lacks the prefix
+        # The client reads these.
+        "COUNTER_SERVERS",
+        "COUNTER_TOKEN",
+        "COUNTER_TIMEOUT",
+        "COUNTER_CA",
+        # Kubernetes sets these for its services.
+        "COUNTER_PORT_80_TCP_ADDR",
+        "COUNTER_PEERS_PORT",
+        "COUNTER_PEERS_SERVICE_HOST",
+        "COUNTER_DATA_SERVICE_PORT_HTTP",
+    ]
+    assert find_misspelled_variables(variables) == {}
 
 
 def test_the_service_link_of_kubernetes_is_not_a_port(monkeypatch):
+    """Kubernetes sets COUNTER_PORT to a URL if there is a service named "counter"."""
     monkeypatch.setenv("COUNTER_PORT", "tcp://10.0.0.1:80")
     assert parse_arguments([]).port == 8080
 
 
-def test_empty_file_name_does_not_disable_tokens(capsys, monkeypatch):
+def test_empty_file_name_does_not_disable_tokens(capsys):
     """An empty value usually comes from an unset shell variable."""
     with pytest.raises(SystemExit):
         parse_arguments(["--token-file", ""])
+    assert capsys.readouterr().err.count(": must not be empty") == 1
+
+
+def test_empty_file_name_in_the_environment_does_not_disable_tokens(capsys, monkeypatch):
     monkeypatch.setenv("COUNTER_TOKEN_FILE", "")
     with pytest.raises(SystemExit):
         parse_arguments([])
-    assert capsys.readouterr().err.count(": must not be empty") == 2
+    assert capsys.readouterr().err.count(": must not be empty") == 1
 
 
 # Columns: option, value, expected part of the error message.
@@ -135,7 +167,18 @@ def test_tokens_in_a_cluster_need_a_secret(capsys):
     assert "needs --secret-file" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("text", ["", ":80", "a:", "a:0", "a:٣", "a b:80", "[fe80::1%eth0]:80"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        pytest.param("", id="empty"),
+        pytest.param(":80", id="no host"),
+        pytest.param("a:", id="no port"),
+        pytest.param("a:0", id="port zero"),
+        pytest.param("a:٣", id="non-ASCII digit"),
+        pytest.param("a b:80", id="space in the host"),
+        pytest.param("[fe80::1%eth0]:80", id="IPv6 zone"),
+    ],
+)
 def test_invalid_addresses_are_rejected(text):
     with pytest.raises(ValueError):
         split_address(text)
@@ -161,7 +204,7 @@ def test_peers_may_be_the_urls_that_clients_use(arguments, seeds):
         ("--peers http://:TOKEN@proxy/counter", "cannot use 'http://proxy/counter'"),
     ],
 )
-def test_a_url_that_does_not_fit_is_refused(arguments, message, capsys):
+def test_a_peer_url_with_the_wrong_scheme_or_a_path_is_refused(arguments, message, capsys):
     with pytest.raises(SystemExit):
         parse_arguments(arguments.split())
     assert message in capsys.readouterr().err
