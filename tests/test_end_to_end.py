@@ -46,20 +46,26 @@ def test_an_increment_at_any_node_reaches_all_nodes(processes):
 
 
 def test_concurrent_increments_have_distinct_uuids_and_each_counts_once(processes):
-    def increment_repeatedly(process):
-        with Client(process.client.address) as client:
-            return [uuid.UUID(client.post("/increment").json()["id"]) for _ in range(25)]
+    """Twelve threads, four for each node, send 25 increments each."""
 
-    with ThreadPoolExecutor(12) as pool:
-        ids_by_thread = list(pool.map(increment_repeatedly, processes * 4))
-    assert len(set().union(*ids_by_thread)) == 300
+    def increment_25_times(process):
+        with Client(process.client.address) as client:
+            responses = [client.post("/increment") for _ in range(25)]
+        return [uuid.UUID(response.json()["id"]) for response in responses]
+
+    distinct_ids = set()
+    with ThreadPoolExecutor(max_workers=12) as pool:
+        for ids in pool.map(increment_25_times, processes * 4):
+            distinct_ids.update(ids)
+
+    assert len(distinct_ids) == 300
     wait_for_count(processes, 300)
 
 
 def test_a_silent_node_is_dropped_and_catches_up_when_it_returns(processes):
     *others, silent = processes
     silent.send_signal(signal.SIGSTOP)
-    os.waitpid(silent.process.pid, os.WUNTRACED)  # until it has stopped
+    os.waitpid(silent.process.pid, os.WUNTRACED)  # Wait for SIGSTOP to take effect.
     wait_for_membership(others)
     for process in others:
         assert process.client.post("/increment").ok
@@ -74,6 +80,7 @@ def test_a_node_that_crashes_and_restarts_gets_all_counts_back(processes, start_
     *others, crashing = processes
     assert crashing.client.post("/increment").ok
     wait_for_count(processes, 1)
+
     crashing.kill()
     assert others[0].client.post("/increment").ok
 

@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
+from counter.crdt.table import WriteId
 from tests.helpers import DEADLINE_S, PROGRAM, Client, require_program, wait_until, write_private
 from tests.test_docs import find_blocks, read
 
@@ -168,7 +169,8 @@ def test_views_count_once_although_the_first_node_freezes(proxy, cluster):
 
 def find_writer(client, path="/increment/probe", **options):
     """Send a write, and return the id of the writer that has counted it."""
-    return client.post(path, headers=OWNER, **options).json()["id"][:18]
+    response = client.post(path, headers=OWNER, **options)
+    return WriteId.parse(response.json()["id"]).writer
 
 
 def test_all_writes_reach_the_first_node(proxy, cluster):
@@ -187,10 +189,17 @@ def test_waiting_write_is_not_cut_short(proxy, cluster, query):
     assert "Idempotent-Replayed" not in response.headers
 
 
-@pytest.mark.parametrize("name", ["a//b/", "über uns", "100%25", "{env.HOME}"])
-def test_names_arrive_unchanged(proxy, name):
-    response = proxy.post(f"/increment/{name}", headers=OWNER)
-    assert response.json()["name"] == name.replace("%25", "%")
+@pytest.mark.parametrize(
+    "path, name",
+    [
+        ("/increment/a//b/", "a//b/"),
+        ("/increment/über uns", "über uns"),
+        ("/increment/100%25", "100%"),
+        ("/increment/{env.HOME}", "{env.HOME}"),  # a placeholder in Caddy's syntax
+    ],
+)
+def test_names_arrive_unchanged(proxy, path, name):
+    assert proxy.post(path, headers=OWNER).json()["name"] == name
 
 
 def test_batches_are_counted(proxy):
