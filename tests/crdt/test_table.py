@@ -5,9 +5,11 @@ import uuid
 import pytest
 
 from counter.crdt.row_keys import Owner
-from counter.crdt.table import Table, WriteId, new_id
+from counter.crdt.table import Row, Table, WriteId, new_id
 
-A, B = "aaaaaaaa-0000-8000", "bbbbbbbb-0000-8000"
+# The writer ids of the tables a and b.
+A = "aaaaaaaa-0000-8000"
+B = "bbbbbbbb-0000-8000"
 
 
 def new_table():
@@ -28,7 +30,7 @@ def test_a_delta_has_only_the_latest_rows_that_the_receiver_lacks():
     send(a, b)
     a.write(A, "y", 2)
     a.write(A, "y", 3)
-    assert [(row.key, row.value) for row in a.delta(b.vector).rows] == [("y", 3)]
+    assert a.delta(b.vector).rows == [Row(version=3, seq=3, writer=A, key="y", value=3)]
 
 
 def test_a_late_delta_changes_nothing():
@@ -51,7 +53,7 @@ def test_concurrent_values_have_one_winner():
     assert values(a) == values(b) == {"x": 2}
 
 
-def test_a_removal_spares_a_value_that_it_has_not_seen():
+def test_a_removal_keeps_a_value_that_it_has_not_seen():
     a, b = new_table(), new_table()
     a.write(A, "x", 1)
     send(a, b)
@@ -71,10 +73,12 @@ def test_a_node_that_missed_a_purged_tombstone_still_drops_the_row():
     send(a, b)
     send(a, c)
     b.write(B, "own", 2)
+
     a.remove(A, removed)
     a.purge_tombstone(a.tombstones[removed])
     send(a, b)
     send(b, c)
+
     assert values(b) == values(c) == {"own": 2}
 
 
@@ -86,7 +90,13 @@ def test_a_write_id_is_a_version_8_uuid(seq):
 
 
 @pytest.mark.parametrize(
-    "text", ["", "7", "7b1e3c52-9f0d-4c1a-8a55-0e6f2d9b4a10", f"{A}-8000-000000000000"]
+    "text",
+    [
+        pytest.param("", id="empty"),
+        pytest.param("7", id="a number"),
+        pytest.param("7b1e3c52-9f0d-4c1a-8a55-0e6f2d9b4a10", id="a version 4 UUID"),
+        pytest.param("aaaaaaaa-0000-8000-8000-000000000000", id="sequence number 0"),
+    ],
 )
-def test_other_text_is_no_write_id(text):
+def test_other_text_is_not_a_write_id(text):
     assert WriteId.parse(text) is None
