@@ -11,7 +11,7 @@
 
 Keys are named tuples, which are small, quick to hash and easy to encode as JSON. Tuples with equal
 fields are equal whatever their class, so each key ends with a `tag` that tells the classes apart.
-Peers and data files see the tags, which is why two of them keep an older name.
+The tags are part of the protocol and of the file format, so they stay when a class is renamed.
 
 Where several nodes might record the same fact, the key also names its `author`, which is the writer
 of the row. This upholds invariant 4 in table.py.
@@ -36,7 +36,7 @@ class Subtotal(NamedTuple):
     block: int
     writer: str
     start: int
-    tag: str = "shard"
+    tag: str = "shard"  # The name of this type of row in messages and files.
 
 
 class ResetValue(NamedTuple):

@@ -70,10 +70,9 @@ class SubtotalIndex:
     # Lookups
 
     def of(self, counter: str) -> Sequence[NetSubtotal]:
-        """Return a counter's subtotals, by block and then oldest first. There may be none."""
+        """Refresh a counter if it is stale, and return its subtotals by block, oldest first."""
         if counter in self._stale:
-            with complete_or_crash:
-                self._refresh(counter)
+            self.refresh([counter])
         return self._by_counter.get(counter, ())
 
     def of_block(self, counter: str, window: int) -> Sequence[NetSubtotal]:
@@ -135,26 +134,28 @@ class SubtotalIndex:
         return sorted(self._stale)
 
     def refresh(self, counters: Iterable[str]) -> None:
-        """Refresh some counters ahead of their next lookup, so that the statistics include them."""
-        for counter in counters:
-            self.of(counter)
+        """Bring some counters up to date with the table, along with the statistics."""
+        with complete_or_crash:
+            for counter in counters:
+                if counter in self._stale:
+                    self._refresh(counter)
         if not self._stale:
             self._stale.clear()  # Unlike pop(), this frees the memory of the dictionary.
 
     def _refresh(self, counter: str) -> None:
         subtotals = self._by_counter.setdefault(counter, [])
 
-        with_other_windows = []
+        resized = []  # The subtotals that have gained or lost a window.
         for key in set(self._stale.pop(counter)):
             amounts = self._corrections.net_amounts(key)
             old = _find(subtotals, key)
             if old and old.amounts.written == amounts.written:
                 old.amounts = amounts  # This is the usual case, and changes no statistic.
             else:
-                with_other_windows.append(NetSubtotal(key.block, key, amounts))
+                resized.append(NetSubtotal(key.block, key, amounts))
 
-        if with_other_windows:
-            self._replace(subtotals, with_other_windows, suffix_of(counter))
+        if resized:
+            self._replace(subtotals, resized, suffix_of(counter))
             self._names.sort()  # The counter may be new. This saves the next listing a long sort.
         if not subtotals:
             del self._by_counter[counter]

@@ -34,7 +34,7 @@ class WriterIds:
         self._node_id = node_id
         self._owner_by_writer: dict[str, str | None] = {}
 
-    def own(self) -> str:
+    def get_or_create(self) -> str:
         """Return the id to write under. The first call takes an unused id, or makes up an id."""
         if self.current is None:
             self.current = self.unused.pop(0) if self.unused else new_id()
@@ -46,7 +46,7 @@ class WriterIds:
             return
 
         # Each transfer is itself a write under the current id, so that id must go last.
-        current = self.own()
+        current = self.get_or_create()
         for writer in [*self.unused, current]:
             self._table.write(current, Owner(writer), successor_id)
 
@@ -56,7 +56,7 @@ class WriterIds:
         ids_to_keep = 1 if self.current is None else 0
         has_surplus = len(self.unused) > ids_to_keep
         if has_surplus and node_id not in self._owner_by_writer.values():
-            self._table.write(self.own(), Owner(self.unused[-1]), node_id)
+            self._table.write(self.get_or_create(), Owner(self.unused[-1]), node_id)
 
     def on_change(self, writer: str, owner_id: str | None) -> None:
         """Record the new owner of a writer id. None means that the Owner row has been removed."""

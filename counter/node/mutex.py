@@ -92,7 +92,7 @@ class Mutex:
                 self._cluster.mutex_token = max(self._cluster.mutex_token, token)
             self._cluster.progress.notify()
 
-    def serve(self, request: Message) -> None:
+    def hand_over_if_wanted(self, request: Message) -> None:
         """Hand the token to the sender of a sync, if it wants the token and this node holds it."""
 
         def is_done_with_token() -> bool:

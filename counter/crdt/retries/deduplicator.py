@@ -112,14 +112,20 @@ class Deduplicator:
     def _find_records(self, key: IdempotencyKey | Record) -> list[Record]:
         """Return the records that may be for the same request as a key or another record.
 
-        The first lookup is enough if all nodes have the same access tokens. The other two are for a
-        retry at a node whose tokens differ, and which therefore gives the key another namespace.
+        A key's namespace depends on the node's access tokens. While those are being switched on or
+        changed, two attempts can therefore get different namespaces, and need a lookup each:
+
+            this attempt   earlier attempt    the earlier record is found by
+            any            the same           the key with its namespace; this is the usual case
+            tokens/acme/   none               the bare key
+            any or none    another one        the bare key together with the request
         """
-        in_same_namespace = self.log.find(key.key_hash)
-        without_namespace = self.log.find(key.bare_key_hash) if key.bare_key_hash else []
-        term = term_for_any_namespace(key.bare_key_hash or key.key_hash, key.request_hash)
-        in_other_namespace = self.log.find(term)
-        return in_same_namespace + without_namespace + in_other_namespace
+        records = self.log.find(key.key_hash)
+        if key.bare_key_hash:
+            records += self.log.find(key.bare_key_hash)
+        bare_key_hash = key.bare_key_hash or key.key_hash  # They are equal without a namespace.
+        records += self.log.find(term_for_any_namespace(bare_key_hash, key.request_hash))
+        return records
 
     # After a write
 
@@ -144,7 +150,7 @@ class Deduplicator:
         # Nodes accept a retry until `sent_at` plus the TTL, so the record must last that long too.
         created_at = now if key.sent_at is None else max(now, key.sent_at)
         by_rank = {key.ranks[position]: increment for position, increment in increments.items()}
-        writer = self._writer_ids.own()
+        writer = self._writer_ids.get_or_create()
         record = Record(
             seq=self._table.issue_seq(writer),
             writer=writer,
@@ -201,7 +207,7 @@ class Deduplicator:
         for writer, increments in self._to_undo.items():
             for subtotal, duplicates in self._group_by_subtotal(writer, increments).items():
                 if remaining := self._corrections.not_yet_undone(subtotal, duplicates):
-                    self._corrections.undo(self._writer_ids.own(), subtotal, remaining)
+                    self._corrections.undo(self._writer_ids.get_or_create(), subtotal, remaining)
         self._to_undo.clear()
 
     def _group_by_subtotal(
@@ -241,10 +247,13 @@ class Deduplicator:
                 raise quotas.keys_full(self.log, self._capacity)
 
     def _forgotten_until(self, now: float) -> float:
-        """Return the time up to which expired records may have been dropped, on any node."""
-        # If this node's clock was ahead for a while, it may have dropped some records early.
-        dropped_until = min(self._dropped_until, self.cluster_time + MAX_SKEW_S)
-        return max(now, self.cluster_time, dropped_until)
+        """Return a time such that any record which has expired by then may already be gone."""
+        # This node's clock may be behind, so the cluster's time counts too.
+        by_clocks = max(now, self.cluster_time)
+        # If this node's clock was ahead for a while, it may have dropped some records early, by up
+        # to MAX_SKEW_S; see check_limits().
+        already_dropped = min(self._dropped_until, self.cluster_time + MAX_SKEW_S)
+        return max(by_clocks, already_dropped)
 
     def usage_ratio(self) -> float:
         """Return how close this node is to rejecting some caller's keys, which it does at 1."""

@@ -1,7 +1,7 @@
 """How the callers share --max-idempotency-keys, so that none of them can lock the others out.
 
 Each key counts toward a *quota*, such as that of its tenant; api/idempotency.py chooses which. A
-quota is full once it holds as many keys as the node still has room for. With a capacity of 100:
+quota may fill half of the space that the other keys leave free. With a capacity of 100:
 
     1. Tenant A can store 50 keys, which leaves room for 50.
     2. Tenant B can then store 25 keys, which leaves room for 25.
