@@ -2,7 +2,9 @@
 
 import pytest
 
-HOUR_LEFT, DAY_LEFT = "3600", str(16 * 3600)  # at 08:00
+# Values of Retry-After at 08:00, which is the time of the `clock` fixture.
+HOUR_LEFT = "3600"
+DAY_LEFT = str(16 * 3600)
 
 
 def post(node, batch, query=""):
@@ -12,10 +14,14 @@ def post(node, batch, query=""):
 def test_a_batch_counts_for_all_of_its_limits_or_for_none(clock, node):
     batch = {"team@1d": {"max": 5}, "credit": {"amount": -30, "min": 0}, "tokens": 30}
     post(node, {"credit": 50})
-    assert post(node, batch).json()["counts"] == {"team@1d": 1, "credit": 20, "tokens": 30}
-    response = post(node, batch)
-    assert response.status_code == 409
-    assert (response.json()["name"], response.json()["count"]) == ("credit", 20)
+
+    accepted = post(node, batch)
+    assert accepted.json()["counts"] == {"team@1d": 1, "credit": 20, "tokens": 30}
+
+    rejected = post(node, batch)
+    assert rejected.status_code == 409
+    assert rejected.json()["name"] == "credit"
+    assert rejected.json()["count"] == 20
     assert node.get("/counts").json()["counts"] == {"team@1d": 1, "credit": 20, "tokens": 30}
 
 
@@ -32,7 +38,8 @@ def test_a_batch_counts_for_all_of_its_limits_or_for_none(clock, node):
 def test_the_limit_that_lasts_longest_is_reported(clock, node, batch, name, retry_after):
     post(node, {"a@1h": 1, "b@1d": 1, "c": 1})
     response = post(node, batch)
-    assert (response.json()["name"], response.headers.get("Retry-After")) == (name, retry_after)
+    assert response.json()["name"] == name
+    assert response.headers.get("Retry-After") == retry_after
 
 
 def test_waiting_cannot_help_a_batch_for_a_given_time(clock, node):
@@ -68,5 +75,6 @@ def test_malformed_bounds_change_nothing(node, value):
 
 
 def test_a_batch_with_bounds_cannot_be_lenient(node):
-    batch, lenient = {"credit": {"amount": -5, "min": 0}, "used": 5}, "handling=lenient"
-    assert node.post("/increments", json=batch, headers={"Prefer": lenient}).status_code == 400
+    batch = {"credit": {"amount": -5, "min": 0}, "used": 5}
+    response = node.post("/increments", json=batch, headers={"Prefer": "handling=lenient"})
+    assert response.status_code == 400

@@ -1,4 +1,4 @@
-"""Idempotency keys: retries, their TTL and time, whose key is whose, and the room for them."""
+"""Idempotency keys: retries, expiry, isolation between tenants, and capacity."""
 
 import uuid
 
@@ -24,18 +24,21 @@ write blog     blog.
 
 def test_keyed_request_can_be_retried(cluster):
     """A retry on another node is not counted again, and returns the original response."""
+    node, other_node, _ = cluster
     for path, body in (
         ("/increment/a?amount=5", None),
         ("/increments", {"a": 5, "b": 1}),
         ("/reset/a?to=5", None),
     ):
         headers = {"Idempotency-Key": str(uuid.uuid4())}
-        first = cluster[0].post(path, json=body, headers=headers)
+        first = node.post(path, json=body, headers=headers)
+        other_node.get(f"/count?after={first.json()['id']}")  # Wait for replication.
+
+        retry = other_node.post(path, json=body, headers=headers)
+
         assert "Idempotent-Replayed" not in first.headers
-        cluster[1].get(f"/count?after={first.json()['id']}")  # Wait for replication.
-        repeated = cluster[1].post(path, json=body, headers=headers)
-        assert repeated.headers["Idempotent-Replayed"] == "true"
-        assert repeated.json() == first.json()
+        assert retry.headers["Idempotent-Replayed"] == "true"
+        assert retry.json() == first.json()
 
 
 def test_key_cannot_be_reused_for_a_different_request(node):
@@ -47,13 +50,17 @@ def test_key_cannot_be_reused_for_a_different_request(node):
 
 
 def test_key_may_be_quoted(node):
-    """That is how the IETF's Idempotency-Key header spells it."""
+    """The IETF draft for the Idempotency-Key header puts the key in quotes."""
     for key in ('"order-4711"', "order-4711"):
         node.post("/increment", headers={"Idempotency-Key": key})
     assert node.count() == 1
 
 
-@pytest.mark.parametrize("key", ["", '""', "a b", "é", "x" * 256])
+@pytest.mark.parametrize(
+    "key",
+    ["", '""', "a b", "é", "x" * 256],
+    ids=["empty", "empty in quotes", "space", "not ASCII", "too long"],
+)
 def test_key_has_1_to_255_visible_ascii_characters(node, key):
     headers = {"Idempotency-Key": key.encode("latin-1")}
     assert node.post("/increment", headers=headers).status_code == 400
@@ -61,6 +68,7 @@ def test_key_has_1_to_255_visible_ascii_characters(node, key):
 
 
 def test_key_is_opaque(node):
+    """A key that seems to contain a time or some other structure is treated like any other."""
     for key in ("00000000-0000-7000-8000-000000000000", f"timed:{'a' * 32}/0", "session:42"):
         assert not is_replay(send_with_key(node, key))
 
@@ -75,22 +83,25 @@ def test_retry_in_the_next_window_is_the_same_request(clock, node):
 # Idempotency-TTL and Idempotency-Time.
 
 
-def send_with_key(node, key, ttl=None, first_sent=None):
+def send_with_key(node, key, *, ttl=None, first_sent=None):
+    """Increment the default counter, optionally with Idempotency-TTL and Idempotency-Time."""
     headers = {"Idempotency-Key": key, "Idempotency-TTL": ttl}
     if first_sent is not None:
         headers["Idempotency-Time"] = str(first_sent)
     return node.post("/increment", headers=headers)
 
 
-@pytest.mark.parametrize("ttl", ["", "59", "3456001", "60.0", "1h", "9" * 5000])
+@pytest.mark.parametrize(
+    "ttl", ["", "59", "3456001", "60.0", "1h", pytest.param("9" * 5000, id="5000 digits")]
+)
 def test_ttl_is_from_a_minute_to_40_days(node, ttl):
-    assert "from 60 to 3456000" in send_with_key(node, "key", ttl).json()["detail"]
+    assert "from 60 to 3456000" in send_with_key(node, "key", ttl=ttl).json()["detail"]
     assert node.count() == 0
 
 
 @pytest.mark.parametrize("ttl, ttl_s", [(None, 3600), ("60", 60), ("3456000", 3456000)])
 def test_key_counts_again_after_its_ttl(clock, node, ttl, ttl_s):
-    send_with_key(node, "key", ttl)
+    send_with_key(node, "key", ttl=ttl)
     clock.now += ttl_s - 1
     assert is_replay(send_with_key(node, "key"))
     clock.now += 1
@@ -99,18 +110,20 @@ def test_key_counts_again_after_its_ttl(clock, node, ttl, ttl_s):
 
 @pytest.mark.parametrize("age_s, ttl", [(3600, None), (60, "60"), (7200, "7200")])
 def test_request_is_rejected_once_it_is_as_old_as_its_ttl(clock, node, age_s, ttl):
-    response = send_with_key(node, "key", ttl, first_sent=clock.now - age_s)
-    assert get_problem(response) == (400, "key-too-old")
-    assert response.json()["time"] == clock.now
-    assert not is_replay(send_with_key(node, "key", ttl, first_sent=clock.now - age_s + 1))
+    too_old = send_with_key(node, "key", ttl=ttl, first_sent=clock.now - age_s)
+    assert get_problem(too_old) == (400, "key-too-old")
+    assert too_old.json()["time"] == clock.now
+
+    a_second_younger = send_with_key(node, "key", ttl=ttl, first_sent=clock.now - age_s + 1)
+    assert not is_replay(a_second_younger)
 
 
 @pytest.mark.parametrize("client_ahead_s", [-30, 0, 0.0004, 60])
 def test_retry_with_a_time_never_counts_again(clock, node, client_ahead_s):
     """The key must not expire before the request is too old, whatever the client's clock says."""
     first_sent = clock.now + client_ahead_s
-    for _ in range(14):
-        response = send_with_key(node, "key", "60", first_sent)
+    for _ in range(14):  # Retry for 130 seconds, which outlasts the TTL in every case.
+        response = send_with_key(node, "key", ttl="60", first_sent=first_sent)
         clock.now += 10
     assert get_problem(response) == (400, "key-too-old")
     assert node.count() == 1
@@ -136,11 +149,12 @@ def test_other_times_are_rejected(node, time):
     assert node.count() == 0
 
 
-# Whose key is whose.
+# Isolation between tenants.
 
 
 @pytest.fixture
 def shared_node(start_with_tokens):
+    """A node that several tenants share, each with its own token."""
     return start_with_tokens(TOKENS)
 
 
@@ -173,20 +187,25 @@ def test_tenants_cannot_replay_or_block_each_others_keys(shared_node):
 
 
 @pytest.mark.parametrize("token, name", [("admin", NAME), ("acme", NAME), ("shop", "shop.orders")])
-@pytest.mark.parametrize("is_replicated", [True, False])
-@pytest.mark.parametrize("events", [1, PAGE_SIZE])
+@pytest.mark.parametrize("is_replicated", [True, False], ids=["replicated", "not replicated"])
+@pytest.mark.parametrize("events", [1, PAGE_SIZE], ids=["one key", "a full page of keys"])
 def test_a_retry_counts_once_while_tokens_are_switched_on(
     node, shared_node, token, name, is_replicated, events
 ):
-    for first, second in (node, shared_node), (shared_node, node):
+    """During a rolling restart, a retry can go from a node without tokens to one with, or back."""
+    for first_node, retry_node in [(node, shared_node), (shared_node, node)]:
         keys = [str(uuid.uuid4()) for _ in range(events)]
         for key in keys:
-            send(first, token, key, name)
+            send(first_node, token, key, name)
         if is_replicated:
-            sync(first.app.store, second.app.store)
-        assert is_replay(send(second, token, keys[0], name)) == is_replicated
-        sync(first.app.store, second.app.store)
-    assert count(node.app.store, name) == count(shared_node.app.store, name) == 2 * events
+            sync(first_node.app.store, retry_node.app.store)
+
+        retry = send(retry_node, token, keys[0], name)
+        assert is_replay(retry) == is_replicated
+        sync(first_node.app.store, retry_node.app.store)
+
+    assert count(node.app.store, name) == 2 * events
+    assert count(shared_node.app.store, name) == 2 * events
 
 
 def test_a_key_from_before_the_tokens_blocks_no_tenant(node, shared_node):
@@ -196,14 +215,12 @@ def test_a_key_from_before_the_tokens_blocks_no_tenant(node, shared_node):
 
 
 def test_a_key_cannot_be_reused_for_another_meter(shared_node):
-    send(shared_node, "old", "event-1")
-    assert get_problem(send(shared_node, "new", "event-1", "usage/acme/images")) == (
-        422,
-        "key-reused",
-    )
+    send(shared_node, "old", "event-1", "usage/acme/tokens")
+    response = send(shared_node, "new", "event-1", "usage/acme/images")
+    assert get_problem(response) == (422, "key-reused")
 
 
-# Room for keys.
+# Capacity.
 
 
 def test_key_limit_asks_the_client_to_retry_later(start_node):
@@ -216,28 +233,40 @@ def test_key_limit_asks_the_client_to_retry_later(start_node):
     assert node.post("/increment").json()["count"] == 2
 
 
+def count_accepted(responses):
+    return sum(response.ok for response in responses)
+
+
 def test_each_tenant_gets_half_of_the_room_that_is_left(start_with_tokens):
     node = start_with_tokens(TOKENS, max_idempotency_keys=16)
 
     def flood(token):
-        """Return how many keys a token gets. Another directory is no way around the limit."""
-        return sum(send(node, token, f"{n}", f"usage/{token}/{n}/a").ok for n in range(20))
+        """Send 20 keys, each under its own prefix, which must not get around the limit."""
+        return [send(node, token, f"{n}", f"usage/{token}/{n}/a") for n in range(20)]
 
-    assert [flood(token) for token in ("acme", "bolt", "admin")] == [8, 4, 4]
+    assert count_accepted(flood("acme")) == 8
+    assert count_accepted(flood("bolt")) == 4
+    assert count_accepted(flood("admin")) == 4  # A token without a prefix may take all the rest.
 
 
 def test_long_lived_keys_leave_half_of_the_room_to_the_others(start_node):
     node = start_node(max_idempotency_keys=4)
-    assert sum(send_with_key(node, f"long-{n}", "86400").ok for n in range(4)) == 2
-    assert "long TTL" in send_with_key(node, "long", "86400").json()["detail"]
-    assert sum(send_with_key(node, f"default-{n}").ok for n in range(4)) == 2
+
+    long_lived = [send_with_key(node, f"long-{n}", ttl="86400") for n in range(4)]
+    assert count_accepted(long_lived) == 2
+    assert "long TTL" in send_with_key(node, "long", ttl="86400").json()["detail"]
+
+    short_lived = [send_with_key(node, f"default-{n}") for n in range(4)]
+    assert count_accepted(short_lived) == 2
 
 
 def test_a_large_batch_takes_the_room_of_several_keys(start_node):
     node = start_node(max_idempotency_keys=100)
     amounts = {f"counter-{number}": 1 for number in range(500)}
     node.post("/increments", json=amounts, headers={"Idempotency-Key": "batch"})
-    assert 25 <= sum(send_with_key(node, f"single-{n}").ok for n in range(100)) <= 75
+
+    singles = [send_with_key(node, f"single-{n}") for n in range(100)]
+    assert 25 <= count_accepted(singles) <= 75
 
 
 def test_two_requests_that_share_48_bits_of_a_digest_are_told_apart(node):

@@ -7,7 +7,12 @@ import pytest
 from tests.api.callers import bearer
 from tests.helpers import get_problem
 
-TOKENS = "write owner\ncount page likes/\ncount - likes/\ncount - fans/@1d:unique\n"
+TOKENS = """
+write owner
+count page  likes/
+count -     likes/
+count -     fans/@1d:unique
+"""
 OWNER = bearer("owner")
 
 
@@ -32,6 +37,7 @@ def test_retry_counts_once(node):
 
 
 def test_retry_counts_once_in_the_overflow_counter(node):
+    """Visitors cannot create counters once the node is half full, here with two of four."""
     assert node.post("/increments", json={"x": 1, "y": 1}, headers=OWNER).ok
     assert like(node, "k").json()["name"] == "likes/(other)"
     assert like(node, "k").ok
@@ -56,10 +62,10 @@ def test_key_applies_to_one_counter(node):
 def test_flood_of_keys_stops_neither_visitors_nor_the_owner(node):
     for number in range(30):
         assert like(node, str(number)).ok
-    for number in range(18):
+    for number in range(18):  # the node's 20 keys, less the two public ones
         assert like(node, str(number), headers=OWNER).ok
     assert like(node, "on-a-full-node").ok
-    assert count_likes(node) == 49
+    assert count_likes(node) == 30 + 18 + 1
 
 
 @pytest.mark.parametrize("earlier_keys", [0, 5])

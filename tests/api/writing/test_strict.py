@@ -1,6 +1,5 @@
 """?strict=true on real nodes. tests/simulation/test_strict_writes.py covers the failures."""
 
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,7 +13,10 @@ def test_racing_callers_at_all_nodes_get_exactly_the_limit(cluster):
             return node.post("/increment/seats?max=50&strict=true").status_code
 
     with ThreadPoolExecutor(12) as pool:
-        assert Counter(pool.map(order, range(120))) == {200: 50, 409: 70}
+        statuses = list(pool.map(order, range(120)))
+
+    assert statuses.count(200) == 50
+    assert statuses.count(409) == 70
     for node in cluster:
         assert node.get("/count/seats?fresh=true").json()["count"] == 50
 
@@ -32,9 +34,9 @@ def test_every_kind_of_write_sees_the_one_before_it_at_another_node(cluster):
     assert first.post("/increments?strict=true", json=spend_30).status_code == 409
 
 
-@pytest.mark.parametrize("query, least", [("", 2), ("&acks=1", 2), ("&acks=3", 3)])
-def test_a_strict_write_waits_for_at_least_two_nodes(cluster, query, least):
-    assert cluster[0].post(f"/increment?strict=true{query}").json()["acks"] >= least
+@pytest.mark.parametrize("query, min_acks", [("", 2), ("&acks=1", 2), ("&acks=3", 3)])
+def test_a_strict_write_waits_for_at_least_two_nodes(cluster, query, min_acks):
+    assert cluster[0].post(f"/increment?strict=true{query}").json()["acks"] >= min_acks
 
 
 def test_a_lone_node_waits_for_its_data_file(start_node, tmp_path):
@@ -64,7 +66,9 @@ def test_strict_must_be_true_or_false(node):
     assert node.count() == 0
 
 
-def test_the_metrics_show_the_holder(cluster):
-    cluster[1].post("/increment?strict=true")
-    is_holder = ["\ncounter_mutex_held 1\n" in node.get("/metrics").text for node in cluster]
-    assert is_holder == [False, True, False]
+def test_the_metrics_show_which_node_holds_the_mutex(cluster):
+    first, second, third = cluster
+    second.post("/increment?strict=true")
+    assert "counter_mutex_held 1" in second.get("/metrics").text.splitlines()
+    for other in (first, third):
+        assert "counter_mutex_held 1" not in other.get("/metrics").text.splitlines()

@@ -15,11 +15,12 @@ def list_counts(node, query=""):
     return node.get(f"/counts?{query}").json()["counts"]
 
 
-@pytest.mark.parametrize("how", ["params", "data", "json"])
-def test_a_member_counts_once(clock, node, how):
-    for member, count in ("a b&ü", 1), ("bob", 2), ("a b&ü", 2):
-        body = node.post(f"/increment/{USERS}", **{how: {"member": member}}).json()
-        assert (body["count"], body["exact"]) == (count, True)
+@pytest.mark.parametrize("argument", ["params", "data", "json"], ids=["query", "form", "JSON"])
+def test_a_member_counts_once(clock, node, argument):
+    for member, expected_count in [("a b&ü", 1), ("bob", 2), ("a b&ü", 2)]:
+        body = node.post(f"/increment/{USERS}", **{argument: {"member": member}}).json()
+        assert body["count"] == expected_count
+        assert body["exact"] is True
     assert node.post("/increments", json={USERS: "a b&ü"}).json()["counts"] == {USERS: 2}
 
 
@@ -29,20 +30,29 @@ def test_every_total_is_a_union(clock, node):
         "users/zeta@24h:unique": ["alice", "carol"],
     }
     assert node.post("/increments", json=batch).json()["exact"]
-    one = node.get(f"/count/{USERS}?last=2").json()
-    assert (one["total"], [count for _, count in one["windows"]]) == (2, [2, 1])
+
+    acme = node.get(f"/count/{USERS}?last=2").json()
+    assert acme["windows"] == [["2027-01-14T00:00:00Z", 2], ["2027-01-15T00:00:00Z", 1]]
+    assert acme["total"] == 2  # alice and bob
+
     both = node.get("/sum?prefix=users/&last=2").json()
-    assert (both["total"], [count for _, count in both["windows"]]) == (3, [2, 2])
+    assert both["windows"] == [["2027-01-14T00:00:00Z", 2], ["2027-01-15T00:00:00Z", 2]]
+    assert both["total"] == 3  # alice, bob and carol
+
     assert list_counts(node, "last=2") == {USERS: 2, "users/zeta@1d:unique": 2}
     assert list_counts(node, "last=2&by=1") == {"users/*@1d:unique": 3}
 
 
 def test_every_response_says_whether_it_is_an_estimate(clock, node):
+    """A count is exact up to 10,000 members."""
+
     def add(members):
-        return node.post("/increments", json={USERS: [*map(str, members)]}).json()
+        return node.post("/increments", json={USERS: members}).json()
 
     paths = [f"/count/{USERS}", f"/count/{USERS}?last=2", "/counts", "/counts?by=1", "/sum"]
-    assert [add(range(n, n + 1000))["exact"] for n in range(0, 10_000, 1000)] == [True] * 10
+    for start in range(0, 10_000, 1000):
+        members = [str(number) for number in range(start, start + 1000)]
+        assert add(members)["exact"] is True
     assert all(node.get(path).json()["exact"] for path in paths)
     assert node.get("/counts?format=csv").text.endswith(",10000,true\n")
 
@@ -114,9 +124,14 @@ def test_a_public_page_may_add_one_member_and_nothing_else(clock, start_with_tok
 
 
 def test_ids_do_not_tell_whether_a_member_was_new(clock, node):
-    ids = [node.post(f"/increment/{USERS}?member={each}").json()["id"] for each in "aabac"]
-    seqs = [WriteId.parse(text).seq for text in ids]
-    assert len({later - earlier for earlier, later in itertools.pairwise(seqs)}) == 1
+    """The sequence number in the id advances by the same step for new and known members."""
+    seqs = []
+    for member in ("alice", "alice", "bob", "alice", "carol"):
+        write_id = node.post(f"/increment/{USERS}?member={member}").json()["id"]
+        seqs.append(WriteId.parse(write_id).seq)
+
+    steps = {later - earlier for earlier, later in itertools.pairwise(seqs)}
+    assert len(steps) == 1
 
 
 def test_a_rule_for_unique_counters_beats_a_later_one_for_their_width(clock, start_node):
