@@ -19,11 +19,15 @@ prefixes = st.sampled_from(["", "a", "a/", "e"])
 suffixes = st.sampled_from(["@1d", "@24h"])  # two spellings of one width
 # The dates straddle 13 December, on which a new block of 32 windows begins.
 dates = st.integers(-4, 1).map(lambda days: TODAY + timedelta(days))
-periods = st.tuples(dates, st.integers(1, 7)).map(lambda p: (p[0], p[0] + timedelta(p[1])))
+periods = st.builds(lambda start, days: (start, start + timedelta(days)), dates, st.integers(1, 7))
 amounts = st.integers(-5, 5).filter(bool)
 modes = st.sampled_from(["add", "set"])
 
 IN_PERIOD = "FROM events WHERE instr(page, ?) = 1 AND day >= ? AND day < ?"
+
+
+def date_of(timestamp):
+    return timestamp.partition("T")[0]
 
 
 class Reports(RuleBasedStateMachine):
@@ -44,7 +48,7 @@ class Reports(RuleBasedStateMachine):
         names = {self.root + page + suffix: amount for page, amount in batch.items()}
         self.write(node, "POST", "/increments", {"at": day}, json=names)
         for page, amount in batch.items():
-            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
+            self.add_in_sql(page, day, amount)
 
     @rule(node=nodes, page=pages, suffix=suffixes, day=dates, value=st.integers(0, 2))
     def reset(self, node, page, suffix, day, value):
@@ -64,7 +68,7 @@ class Reports(RuleBasedStateMachine):
             if mode == "set":
                 self.set_in_sql(page, day, amount)
             else:
-                self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
+                self.add_in_sql(page, day, amount)
 
     @rule(node=nodes, page=pages, suffix=suffixes)
     def delete(self, node, page, suffix):
@@ -80,11 +84,14 @@ class Reports(RuleBasedStateMachine):
 
     @rule(node=nodes, prefix=prefixes, period=periods, limit=st.integers(1, 4))
     def list_in_pages(self, node, prefix, period, limit):
-        listed, start = [], {}
-        while start is not None:
-            page = self.read(node, "/counts", prefix, period, limit=limit, **start).json()
-            listed += [(self.page(name), total) for name, total in page["counts"].items()]
-            start = page["next"] and {"start": page["next"]}
+        listed = []
+        start = None
+        while True:
+            body = self.read(node, "/counts", prefix, period, limit=limit, start=start).json()
+            listed += [(self.page(name), total) for name, total in body["counts"].items()]
+            start = body["next"]
+            if start is None:
+                break
         assert sorted(listed) == self.select("page, sum(amount)", "page", prefix, period)
 
     @rule(node=nodes, prefix=prefixes, period=periods)
@@ -99,33 +106,40 @@ class Reports(RuleBasedStateMachine):
         days = self.select("day, sum(amount)", "day", prefix, period)
         assert report["total"] == sum(count for _, count in days)
         assert report["counters"] == len(self.select("page", "page", prefix, period))
-        windows = [(start[:10], count) for start, count in report["windows"] if count]
+        windows = [(date_of(start), count) for start, count in report["windows"] if count]
         assert windows == [(day, count) for day, count in days if count]
 
     @rule(node=nodes, prefix=prefixes, period=periods)
     def export(self, node, prefix, period):
         text = self.read(node, "/counts", prefix, period, format="csv").text
         _header, *rows = csv.reader(text.splitlines())
-        actual = sorted((self.page(name), start[:10], int(count)) for name, start, count in rows)
+        actual = sorted(
+            (self.page(name), date_of(start), int(count)) for name, start, count in rows
+        )
         assert actual == self.select("page, day, sum(amount)", "page, day", prefix, period)
+
+    def add_in_sql(self, page, day, amount):
+        self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), amount))
 
     def set_in_sql(self, page, day, value):
         """Replace a day's events. A day that is set to 0 is as if it had never been written."""
         self.sql.execute("DELETE FROM events WHERE page = ? AND day = ?", (page, str(day)))
         if value:
-            self.sql.execute("INSERT INTO events VALUES (?, ?, ?)", (page, str(day), value))
+            self.add_in_sql(page, day, value)
 
     def write(self, node, method, path, query, **options):
         response = self.cluster[node].request(method, path, params=query | {"acks": 3}, **options)
         assert response.status_code == 200, response.text
 
     def read(self, node, path, prefix, period, **query):
-        query |= {"prefix": self.root + prefix, "from": period[0], "to": period[1]}
+        start, end = period
+        query |= {"prefix": self.root + prefix, "from": start, "to": end}
         return self.cluster[node].get(path, params=query)
 
     def select(self, columns, groups, prefix, period):
         query = f"SELECT {columns} {IN_PERIOD} GROUP BY {groups} ORDER BY {groups}"
-        return self.sql.execute(query, (prefix, *map(str, period))).fetchall()
+        start, end = period
+        return self.sql.execute(query, (prefix, str(start), str(end))).fetchall()
 
     def page(self, listed_name):
         return listed_name.removeprefix(self.root).partition("@")[0]

@@ -14,7 +14,9 @@ def test_read_can_wait_for_increments_of_several_nodes(cluster):
     ids = []
     for number in range(1, 11):
         ids.append(cluster[number % 3].post("/increment").json()["id"])
-        assert cluster[0].get(f"/count?after={','.join(ids[-3:])}").json()["count"] == number
+        latest_of_each_node = ",".join(ids[-3:])
+        assert cluster[0].get(f"/count?after={latest_of_each_node}").json()["count"] == number
+
     response = cluster[0].get(f"/count?after={ids[0]},{MISSING_ID}&timeout=0.01")
     assert get_problem(response) == (504, "not-arrived")
 
@@ -53,11 +55,18 @@ def test_fresh_read_includes_every_node(cluster):
 def test_fresh_read_names_the_peers_that_did_not_respond(cluster, monkeypatch):
     node, peer, _ = cluster
     thaw = threading.Event()
-    delta = peer.app.store.delta
-    monkeypatch.setattr(peer.app.store, "delta", lambda *args: thaw.wait() and delta(*args))
+    real_delta = peer.app.store.delta
+
+    def frozen_delta(*args):
+        thaw.wait()
+        return real_delta(*args)
+
+    monkeypatch.setattr(peer.app.store, "delta", frozen_delta)
     peer.post("/increment")
+
     response = node.get("/count?fresh=true&timeout=0.2")
     thaw.set()
+
     assert get_problem(response) == (504, "peers-late")
     assert peer.address in response.json()["detail"]
 

@@ -1,8 +1,9 @@
-"""`match` and `by`."""
+"""Selecting counters with ?match, and grouping them with ?by."""
 
 import csv
 import random
 import sqlite3
+from datetime import datetime
 
 import pytest
 
@@ -11,7 +12,7 @@ from tests.helpers import get_problem
 
 SEGMENTS = [["tokens", "token"], ["acme", "acme2", "z.ta", "é"], ["gpt", "gpt-4", "o+"]]
 TOKENS = "write all\nread some tokens/acme/\nread some token/z.ta/gpt\n"
-READABLE = "(name GLOB 'tokens/acme/*' OR name GLOB 'token/z.ta/gpt*')"
+READABLE = "(name GLOB 'tokens/acme/*' OR name GLOB 'token/z.ta/gpt*')"  # by the token "some"
 TODAY = 15  # of January 2027
 
 
@@ -21,8 +22,16 @@ def list_counts(node, **query):
 
 @pytest.fixture
 def site(clock, node):
-    names = ["orders", "orders/eu", "v/blog/a@1d", "v/blog/b/c@1d", "v/home@1d", "v/home@1h"]
-    node.post("/increments", json={name: 10**power for power, name in enumerate(names)})
+    """A node whose counts are powers of ten, so that a total shows which counters it includes."""
+    counts = {
+        "orders": 1,
+        "orders/eu": 10,
+        "v/blog/a@1d": 100,
+        "v/blog/b/c@1d": 1000,
+        "v/home@1d": 10_000,
+        "v/home@1h": 100_000,
+    }
+    node.post("/increments", json=counts)
     return node
 
 
@@ -63,9 +72,8 @@ def test_a_group_goes_back_only_as_far_as_all_of_its_counters(clock, start_node)
     node = start_node(keep=["v/short@1d=1"])
     node.post("/increments", json={"v/long@1d": [["2027-01-10", 5], [None, 1]], "v/short@1d": 1})
     assert get_problem(node.get("/counts?by=1&last=7")) == (400, "window-expired")
-    assert node.get("/counts?by=1&format=csv").text.splitlines()[1:] == [
-        "v/*@1d,2027-01-15T00:00:00Z,2"
-    ]
+    export = node.get("/counts?by=1&format=csv")
+    assert export.text == "name,start,count\nv/*@1d,2027-01-15T00:00:00Z,2\n"
 
 
 def test_a_group_is_not_cut_short_by_the_retention_of_another(clock, start_node):
@@ -83,52 +91,85 @@ def fill(node, rng):
     database.execute("CREATE TABLE counts (name, s1, s2, s3, day, amount)")
     batch = {}
     for _ in range(200):
-        segments, day = [rng.choice(choices) for choices in SEGMENTS], TODAY - rng.randrange(6)
-        name, amount = "/".join(segments), rng.randrange(1, 10**6)
+        segments = [rng.choice(choices) for choices in SEGMENTS]
+        name = "/".join(segments)
+        day = TODAY - rng.randrange(6)
+        amount = rng.randrange(1, 10**6)
         batch.setdefault(f"{name}@1d", []).append([f"2027-01-{day}", amount])
-        batch[name] = batch[f"{name}@1h"] = 7  # which no answer may include
+        batch[name] = batch[f"{name}@1h"] = 7  # No answer may include these other widths.
         database.execute("INSERT INTO counts VALUES (?,?,?,?,?,?)", [name, *segments, day, amount])
     assert node.post("/increments", json=batch, headers=bearer("all")).ok
     return database
 
 
 def read_pages(node, query, headers):
-    counts, start = [], {}
+    """Return the (name, count) pairs of a listing, read three at a time."""
+    counts = []
+    start = None
     while True:
-        page = node.get("/counts", params=query | start | {"limit": 3}, headers=headers).json()
+        params = query | {"start": start, "limit": 3}
+        page = node.get("/counts", params=params, headers=headers).json()
         counts += page["counts"].items()
-        if page["next"] is None:
+        start = page["next"]
+        if start is None:
             return counts
-        start = {"start": page["next"]}
+
+
+def read_export(node, query, headers):
+    """Return the rows of a CSV export as (name, day of the month, count)."""
+    export = node.get("/counts", params=query | {"format": "csv"}, headers=headers)
+    _header, *rows = csv.reader(export.text.splitlines())
+    return [
+        (name, datetime.strptime(start, "%Y-%m-%dT%H:%M:%SZ").day, int(count))
+        for name, start, count in rows
+    ]
+
+
+def random_pattern(rng):
+    """Return a pattern for each segment, such as ["*", "acme", "gpt*"]."""
+    return [rng.choice(["*", "*", rng.choice(choices), f"{choices[0]}*"]) for choices in SEGMENTS]
+
+
+def ask_sql(database, *, pattern, by, last, token):
+    """Return the expected rows of (group, total), and those of (group, day, total)."""
+    # In a group's name, the segments in `by` have their values, and the others keep the pattern.
+    columns = [f"s{n}" if n in by else f"'{part}'" for n, part in enumerate(pattern, start=1)]
+    group = " || '/' || ".join(columns) + " || '@1d'"
+    rows = f"FROM counts WHERE s1 GLOB ? AND s2 GLOB ? AND s3 GLOB ? AND day > {TODAY - last}"
+    if token == "some":
+        rows += f" AND {READABLE}"
+    totals = database.execute(f"SELECT {group}, sum(amount) {rows} GROUP BY 1", pattern)
+    days = database.execute(f"SELECT {group}, day, sum(amount) {rows} GROUP BY 1, 2", pattern)
+    return sorted(totals), sorted(days)
 
 
 @pytest.mark.parametrize("queries", [50, pytest.param(500, marks=pytest.mark.heavy)])
 def test_random_queries_agree_with_sql(clock, start_with_tokens, queries):
-    rng, node = random.Random(queries), start_with_tokens(TOKENS)
+    rng = random.Random(queries)
+    node = start_with_tokens(TOKENS)
     database = fill(node, rng)
-    for number in range(queries):
-        token, last = ("all", "some")[number % 2], rng.randint(1, 6)
-        pattern = [rng.choice(["*", "*", rng.choice(own), f"{own[0]}*"]) for own in SEGMENTS]
-        by = sorted(rng.sample([1, 2, 3], rng.randint(1, 3)))
-        columns = [f"s{n}" if n in by else f"'{pattern[n - 1]}'" for n in (1, 2, 3)]
-        name = " || '/' || ".join(columns) + " || '@1d'"
-        where = f"s1 GLOB ? AND s2 GLOB ? AND s3 GLOB ? AND day > {TODAY - last}"
-        rows = f"FROM counts WHERE {where} AND {READABLE if token == 'some' else 1}"
-        groups = database.execute(f"SELECT {name}, sum(amount) {rows} GROUP BY 1", pattern)
-        days = database.execute(f"SELECT {name}, day, sum(amount) {rows} GROUP BY 1, 2", pattern)
-        expected = sorted(groups)
 
-        query, headers = {"match": "/".join(pattern), "window": "1d", "last": last}, bearer(token)
+    for number in range(queries):
+        token = "some" if number % 2 else "all"
+        last = rng.randint(1, 6)
+        pattern = random_pattern(rng)
+        by = sorted(rng.sample([1, 2, 3], rng.randint(1, 3)))
+        totals, days = ask_sql(database, pattern=pattern, by=by, last=last, token=token)
+
+        headers = bearer(token)
+        query = {"match": "/".join(pattern), "window": "1d", "last": last}
         response = node.get("/sum", params=query, headers=headers)
-        if response.status_code == 403:
-            assert (token, expected) == ("some", [])
+        if response.status_code == 403:  # The pattern matches nothing that the token may read.
+            assert token == "some"
+            assert totals == []
             continue
-        assert response.json()["total"] == sum(amount for _, amount in expected)
+        assert response.json()["total"] == sum(total for _group, total in totals)
+
         query["by"] = ",".join(map(str, by))
-        assert read_pages(node, query, headers) == expected
+        assert read_pages(node, query, headers) == totals
+        assert read_export(node, query, headers) == days
+
+        largest_first = sorted(totals, key=lambda row: row[1], reverse=True)
         top = node.get("/counts", params=query | {"order": "value", "limit": 2}, headers=headers)
-        assert [*top.json()["counts"].items()] == sorted(expected, key=lambda row: -row[1])[:2]
-        export = node.get("/counts", params=query | {"format": "csv"}, headers=headers)
-        _header, *lines = csv.reader(export.text.splitlines())
-        assert [(name, int(start[8:10]), int(n)) for name, start, n in lines] == sorted(days)
+        assert list(top.json()["counts"].items()) == largest_first[:2]
     database.close()

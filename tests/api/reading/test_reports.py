@@ -25,7 +25,7 @@ def test_a_prefix_may_end_in_any_spelling_of_a_width(node, prefix):
     assert node.get(f"/sum?prefix={prefix}&last=2").json()["total"] == 2
 
 
-def test_a_retried_deletion_spares_later_counts_and_differs_from_a_reset(node):
+def test_a_retried_deletion_keeps_later_counts_and_differs_from_a_reset(node):
     key = {"Idempotency-Key": "once"}
     node.delete("/count/views/a@1d", headers=key)
     node.post("/increment/views/a@1d")
@@ -92,6 +92,7 @@ def test_csv_quotes_names_and_is_chunked(node):
     ],
 )
 def test_csv_contains_no_formula(node, name, cell):
+    """An apostrophe stops a spreadsheet from evaluating a name, whatever its delimiter is."""
     node.post("/increments", json={name: -4})
     assert f"\n{cell},,-4\n" in node.get("/counts?format=csv").text
 
@@ -101,7 +102,7 @@ def test_csv_has_a_length_for_clients_without_chunked_encoding(node):
         connection.sendall(b"GET /counts?format=csv HTTP/1.0\r\n\r\n")
         head, _, body = response.read().partition(b"\r\n\r\n")
     assert b"Content-Length: %d" % len(body) in head.splitlines()
-    assert body.count(b"\n") == 6
+    assert body.count(b"\n") == 6  # the header and five counters
 
 
 def test_a_joining_node_rejects_csv(start_node):

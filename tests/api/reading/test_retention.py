@@ -48,7 +48,7 @@ def data(clock, tmp_path):
 
 @pytest.fixture
 def expired_data(data):
-    """The same file, after a node that keeps 30 days has deleted the old one."""
+    """The same file, after a node that keeps 30 days has deleted the old day."""
     with run_node(data=data, keep=["@1d=30"], confirm_keep=["@1d=30"]) as node:
         wait_until_ready(node)
     return data
@@ -87,7 +87,7 @@ def test_a_deleted_window_cannot_be_written(expired_data, start_node):
 
 
 def test_an_expired_window_is_not_read_while_it_awaits_deletion(clock, start_node):
-    """Nodes delete it at different times, and one whose clock has jumped only after an hour."""
+    """Nodes delete a window at different times, and wait for an hour after a clock jump."""
     node = start_node(keep=["@1d=30"])
     clock.set("2026-10-07T08:00:00+00:00")
     node.post("/increment/views/old@1d?amount=700")
@@ -113,14 +113,19 @@ def test_last_all_reads_every_window_that_is_kept(clock, node, name, windows):
     node.post(f"/increment/{name}")
     for path in (f"/count/{name}", "/sum"):
         body = node.get(f"{path}?last=all").json()
-        assert (len(body["windows"]), body["total"]) == (windows, 1)
-        assert node.get(f"{path}?last={windows + 1}").json()["since"] == body["windows"][0][0]
+        assert len(body["windows"]) == windows
+        assert body["total"] == 1
+
+        oldest_start, _count = body["windows"][0]
+        one_too_many = node.get(f"{path}?last={windows + 1}")
+        assert one_too_many.json()["since"] == oldest_start
 
 
 def test_last_all_begins_after_the_deleted_windows(expired_data, start_node):
     node = wait_until_ready(start_node(data=expired_data, keep=["@1d=400"]))
     for path in ("/count/views/new@1d", "/sum"):
-        assert node.get(f"{path}?last=all").json()["windows"][0][0] == "2026-10-08T00:00:00Z"
+        windows = node.get(f"{path}?last=all").json()["windows"]
+        assert windows[0] == ["2026-10-08T00:00:00Z", 0]
     assert node.get("/counts?last=all").json()["counts"] == {"views/new@1d": 3}
 
 

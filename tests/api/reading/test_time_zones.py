@@ -59,7 +59,8 @@ def test_late_event_is_counted_and_exported_in_its_local_day(node, at, start):
     node.post(f"/increment/a@1d?at={at}")
     node.post("/increments", json={"a@1d": [[at, 1]]})
     assert node.get("/counts?format=csv").text == f"name,start,count\na@1d,{start},2\n"
-    assert node.get(f"/count/a@1d?at={start[:10]}").json()["count"] == 2
+    local_date, _, _ = start.partition("T")
+    assert node.get(f"/count/a@1d?at={local_date}").json()["count"] == 2
 
 
 def test_a_period_must_start_at_local_midnight(node):
@@ -68,8 +69,10 @@ def test_a_period_must_start_at_local_midnight(node):
 
 
 def test_an_export_from_another_zone_cannot_be_set(node):
-    for start, status in ("2026-12-24T00:00:00Z", 400), ("2026-12-24T00:00:00-08:00", 200):
-        assert node.post("/increments?mode=set", json={"a@1d": [[start, 7]]}).status_code == status
+    from_utc = {"a@1d": [["2026-12-24T00:00:00Z", 7]]}
+    from_los_angeles = {"a@1d": [["2026-12-24T00:00:00-08:00", 7]]}
+    assert node.post("/increments?mode=set", json=from_utc).status_code == 400
+    assert node.post("/increments?mode=set", json=from_los_angeles).status_code == 200
     assert node.get("/sum?last=all").json()["total"] == 7
 
 
@@ -89,14 +92,22 @@ def test_a_day_on_which_the_clocks_change_has_its_true_length(
     clock.set(start)
     node = start_node(time_zone=zone)
     seconds = int(hours * 3600)
+
     node.post("/increment/quota@1d")
     assert node.post("/increment/quota@1d?max=1").headers["Retry-After"] == str(seconds)
-    for step_s in (-1, 1, seconds - 1, 1):  # on either side of both ends of the day
-        clock.now += step_s
+
+    day_start = clock.now
+    day_end = day_start + seconds
+    for moment in (day_start - 1, day_start, day_end - 1, day_end):
+        clock.now = moment
         node.post("/increment/a@1d")
-    day = node.get(f"/count/a@1d?at={start[:10]}").json()
-    assert (day["count"], day["window"]) == (2, {"start": start, "seconds": seconds})
-    assert [count for _, count in node.get("/sum?prefix=a&last=3").json()["windows"]] == [1, 2, 1]
+
+    local_date, _, _ = start.partition("T")
+    day = node.get(f"/count/a@1d?at={local_date}").json()
+    assert day["count"] == 2
+    assert day["window"] == {"start": start, "seconds": seconds}
+    three_days = node.get("/sum?prefix=a&last=3").json()["windows"]
+    assert [count for _start, count in three_days] == [1, 2, 1]
 
 
 def test_the_repeated_hour_is_two_windows(clock, node):
