@@ -71,7 +71,7 @@ def test_head_matches_get(node, path):
     assert head.headers["Content-Length"] == str(len(get.content))
 
 
-@pytest.mark.parametrize("size, status", [(2**16, 200), (2**16 + 1, 413)])
+@pytest.mark.parametrize("size, status", [(64 * 1024, 200), (64 * 1024 + 1, 413)])
 def test_body_is_limited_to_64_kib(node, size, status):
     body = b'{"amount": 1}'.ljust(size)
     assert node.post("/increment", data=body).status_code == status
@@ -82,12 +82,14 @@ def test_peers_and_health_checks_are_served_when_clients_take_all_connections(st
     watchers = [connect(node) for _ in range(2)]
     for watcher in watchers:
         watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        assert watcher.recv(99)
-    node.close()  # The server would make room by evicting this client's idle connection.
+        assert watcher.recv(99)  # The stream has started.
+    node.close()  # Otherwise, the server would make room by evicting this idle connection.
+
     assert get_problem(node.get("/count")) == (503, "connections-full")
     assert node.get("/healthz").ok
     peer = start_node(peers=(node.address,))
     assert peer.post("/increment?acks=2").json()["acks"] == 2
+
     for watcher in watchers:
         watcher.close()
 

@@ -66,7 +66,13 @@ const lenient = await client.POST("/increments", {
 console.log(lenient.data?.rejected?.[0].entry);
 """
 
-EXPECTED_OUTPUT = ["3", str(2**40), "3", "409", "0"]
+EXPECTED_OUTPUT = [
+    "3",  # the page's count
+    str(2**40),  # the bytes, which count once although they were sent twice
+    "3",  # the page's count in the listing
+    "409",  # the status of the increment that exceeds its maximum
+    "0",  # the index of the entry that the lenient batch skips
+]
 
 
 @pytest.fixture

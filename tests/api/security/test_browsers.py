@@ -48,10 +48,11 @@ def test_wildcard_allows_any_host_name(start_node):
 
 
 def test_public_node_accepts_any_host_unless_allow_host_is_set(start_node):
+    unrestricted = start_node(host="0.0.0.0")
+    restricted = start_node(host="0.0.0.0", allow_host=("box1.example",))
     headers = {"Host": "counter.example"}
-    assert start_node(host="0.0.0.0").get("/count", headers=headers).status_code == 200
-    node = start_node(host="0.0.0.0", allow_host=("box1.example",))
-    assert node.get("/count", headers=headers).status_code == 421
+    assert unrestricted.get("/count", headers=headers).status_code == 200
+    assert restricted.get("/count", headers=headers).status_code == 421
 
 
 @pytest.mark.parametrize(
@@ -117,6 +118,7 @@ def test_wildcard_origin_does_not_allow_credentials(start_node):
 
 
 def test_wildcard_origin_does_not_echo_an_oversized_one(start_node):
-    response = start_node(cors_origin=("*",)).post("/increment", headers={"Origin": SHOP * 500})
+    node = start_node(cors_origin=("*",))
+    response = node.post("/increment", headers={"Origin": SHOP * 500})
     assert response.status_code == 403
     assert "Access-Control-Allow-Origin" not in response.headers

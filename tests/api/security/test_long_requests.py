@@ -30,6 +30,7 @@ def node(start_with_tokens, monkeypatch):
     ],
 )
 def test_a_flood_takes_only_the_callers_share(node, line, token, share, monkeypatch):
+    """Of 20 connections, long requests may take 18, and those of a single tenant half of that."""
     monkeypatch.setattr(Mutex, "is_held", False)  # Strict writes never get their turn.
 
     def count_refusals():
