@@ -8,7 +8,7 @@ Idempotency-Time guards against a node that freezes with a request in its socket
 up and retries elsewhere, and the key has expired by the time the node wakes up. The header lets the
 node see that the request is too old to count.
 
-This module only parses the headers. crdt/retries/ recognizes the retries.
+This module parses the headers and hashes the request. crdt/retries/ recognizes the retries.
 """
 
 import base64
