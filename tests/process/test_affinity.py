@@ -1,0 +1,103 @@
+"""A saturated node is pinned to one core, and any other node is not."""
+
+import sys
+import threading
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from counter.process import affinity
+
+if sys.platform != "linux" or len(affinity.sched_getaffinity(0)) < 2:
+    pytest.skip("requires Linux and two cores", allow_module_level=True)
+
+
+def cores_of(thread_id):
+    """Return the cores that a thread may use. PyPy has no os.sched_getaffinity()."""
+    return affinity.sched_getaffinity(thread_id)
+
+
+THIS_THREAD = 0
+ALL_CORES = cores_of(THIS_THREAD)
+
+
+@pytest.fixture
+def run_for_a_second(monkeypatch):
+    """A function that lets a second pass in which this process seems to use some CPU time."""
+    clocks = SimpleNamespace(monotonic=Mock(return_value=0), process_time=Mock(return_value=0))
+    monkeypatch.setattr(affinity, "time", clocks)
+    pinner = affinity.CorePinner()
+
+    def run(*, cpu_s):
+        clocks.monotonic.return_value += 1
+        clocks.process_time.return_value += cpu_s
+        pinner.check()
+
+    yield run
+    monkeypatch.undo()
+    affinity._restrict_threads(ALL_CORES)
+
+
+@pytest.fixture
+def start_thread():
+    """A function that starts a thread, which waits until the test ends, and returns its id."""
+    has_ended = threading.Event()
+
+    def start():
+        thread = threading.Thread(target=has_ended.wait)
+        thread.start()
+        return thread.native_id
+
+    yield start
+    has_ended.set()
+
+
+def test_a_node_with_little_to_do_may_use_any_core(run_for_a_second):
+    run_for_a_second(cpu_s=0.3)
+    assert cores_of(THIS_THREAD) == ALL_CORES
+
+
+def test_all_threads_of_a_saturated_node_stay_on_one_core(run_for_a_second, start_thread):
+    thread_id = start_thread()
+
+    run_for_a_second(cpu_s=1.0)
+    [core] = cores_of(THIS_THREAD)
+    run_for_a_second(cpu_s=1.0)
+
+    assert cores_of(THIS_THREAD) == {core}
+    assert cores_of(thread_id) == {core}
+
+
+def test_a_node_that_has_to_share_its_core_is_released(run_for_a_second, start_thread):
+    run_for_a_second(cpu_s=1.0)
+    started_while_pinned = start_thread()
+
+    run_for_a_second(cpu_s=0.5)
+
+    assert cores_of(THIS_THREAD) == ALL_CORES
+    assert cores_of(started_while_pinned) == ALL_CORES
+
+
+def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second):
+    chosen = {max(ALL_CORES)}
+    affinity.sched_setaffinity(THIS_THREAD, chosen)
+
+    run_for_a_second(cpu_s=1.0)
+    assert cores_of(THIS_THREAD) == chosen
+    run_for_a_second(cpu_s=0.1)
+    assert cores_of(THIS_THREAD) == chosen
+
+
+def test_a_sandbox_may_forbid_pinning(run_for_a_second, monkeypatch):
+    monkeypatch.setattr(affinity, "sched_setaffinity", Mock(side_effect=PermissionError))
+    run_for_a_second(cpu_s=1.0)
+    assert cores_of(THIS_THREAD) == ALL_CORES
+
+
+@pytest.mark.parametrize("has_gil", [True, False])
+def test_only_a_python_with_a_gil_is_pinned(has_gil, monkeypatch):
+    monkeypatch.setattr(sys, "_is_gil_enabled", lambda: has_gil, raising=False)
+    threads = Mock()
+    affinity.start(threads)
+    assert threads.repeat.called == has_gil
