@@ -7,6 +7,8 @@ import pytest
 
 from counter.errors import PeerLoading
 
+pytestmark = pytest.mark.slow
+
 # Restoring
 
 
