@@ -4,14 +4,13 @@ Only one Python thread runs at a time, and each system call hands the GIL to ano
 thread is on another core, the core has to wake up and refill its caches first. So threads that take
 turns anyway are faster if they share a core.
 
-One rule decides, four times a second: the node is pinned while it uses nearly a whole core.
+Four times a second, the node checks its CPU use. It is pinned only while that is above 80%:
 
-    CPU use   why                                        so the node
-    100%      It has more requests than it can serve.    stays on the core that it is on.
-    50%       Another process has come to the same core. is released, and the system moves it.
-    5%        It has little to do.                       is released, as there is nothing to gain.
+    100%   The node has more requests than it can serve. It stays on the core that it is on.
+    50%    Another process is competing for that core. The node lets go, so the system can move it.
+    5%     The node has little to do. It lets go, because there is nothing to gain.
 
-A neighbor can therefore slow a node down only until the next check.
+So a neighbor that takes more than a fifth of the core can do so only until the next check.
 """
 
 import contextlib
@@ -35,7 +34,12 @@ CORE_FIELD = 36  # `processor` in proc_pid_stat(5), counted from the field after
 def start(threads: Threads) -> None:
     """Start the thread that applies the rule, if this is Linux and Python has a GIL."""
     has_gil = getattr(sys, "_is_gil_enabled", lambda: True)()
-    if has_gil and sys.platform == "linux":
+    if not has_gil or sys.platform != "linux":
+        return
+    with contextlib.suppress(OSError):
+        # This changes nothing. But if a sandbox kills the process for this call, that must happen
+        # at the start, and not on every node at once during the next burst of traffic.
+        sched_setaffinity(0, sched_getaffinity(0))
         threads.repeat("affinity", CorePinner().check, pause_s=CHECK_INTERVAL_S)
 
 

@@ -18,7 +18,7 @@ def sched_getaffinity(pid: int, /) -> set[int]:
     return {
         core
         for core in range(MAX_CORES)
-        if mask[core // BITS_PER_WORD] & (1 << core % BITS_PER_WORD)
+        if mask[core // BITS_PER_WORD] & (1 << (core % BITS_PER_WORD))
     }
 
 
@@ -26,7 +26,7 @@ def sched_setaffinity(pid: int, cores: Iterable[int], /) -> None:
     """Let a thread run only on some cores. 0 is the calling thread. Raises OSError."""
     mask = CoreMask()
     for core in cores:
-        mask[core // BITS_PER_WORD] |= 1 << core % BITS_PER_WORD
+        mask[core // BITS_PER_WORD] |= 1 << (core % BITS_PER_WORD)
     _check(_libc.sched_setaffinity(pid, ctypes.sizeof(mask), mask))
 
 

@@ -94,6 +94,10 @@ def test_a_sandbox_may_forbid_pinning(run_for_a_second, monkeypatch):
     run_for_a_second(cpu_s=1.0)
     assert cores_of(THIS_THREAD) == ALL_CORES
 
+    threads = Mock()
+    affinity.start(threads)
+    threads.repeat.assert_not_called()
+
 
 @pytest.mark.parametrize("has_gil", [True, False])
 def test_only_a_python_with_a_gil_is_pinned(has_gil, monkeypatch):
