@@ -26,9 +26,8 @@ def podman_succeeds(*arguments):
 def image():
     dockerfile = (PROGRAM.parent / "deploy/Dockerfile").read_text()
     base_image = re.search(r"^FROM (\S+)", dockerfile, re.MULTILINE)[1]
-    if not podman_succeeds("image", "exists", base_image) and not podman_succeeds(
-        "pull", base_image
-    ):
+    has_base_image = podman_succeeds("image", "exists", base_image)
+    if not has_base_image and not podman_succeeds("pull", base_image):
         pytest.skip(f"requires a Podman that has or can download {base_image}")
 
     # Only Docker's format has a HEALTHCHECK.
