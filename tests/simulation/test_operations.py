@@ -7,8 +7,6 @@ import pytest
 
 from counter.errors import PeerLoading
 
-pytestmark = pytest.mark.slow
-
 # Restoring
 
 

@@ -8,8 +8,6 @@ from tests.simulation.network import NEVER
 from tests.simulation.scheduler import Process
 from tests.simulation.test_resets import both_ways, intercept_syncs
 
-pytestmark = pytest.mark.slow
-
 ADDRESSES = ["h1:1", "h2:1", "h3:1"]
 UNTIL_DEAD_S = 7.0  # --peer-timeout, and the time for a sweep to notice
 several_seeds = pytest.mark.parametrize("network", range(3), indirect=True)

@@ -42,7 +42,6 @@ def crashed_cluster():
             node.kill()
 
 
-@pytest.mark.slow
 def test_a_full_node_names_the_remedy_which_reclaims_the_rows(crashed_cluster, run, tmp_path):
     servers = "--servers=" + ",".join(node.client.url for node in crashed_cluster)
     first = crashed_cluster[0].client

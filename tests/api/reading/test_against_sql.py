@@ -11,8 +11,6 @@ from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
-pytestmark = pytest.mark.slow
-
 TODAY = date(2026, 12, 15)  # see the `noon` fixture
 
 nodes = st.integers(0, 2)
