@@ -14,33 +14,55 @@ So a neighbor that takes more than a fifth of the core can do so only until the 
 """
 
 import contextlib
+import logging
 import os
 import sys
 import time
 from pathlib import Path
-
-from counter.process.threads import Threads
+from typing import NoReturn
 
 if sys.platform == "linux" and sys.implementation.name == "pypy":
     from counter.process.pypy import sched_getaffinity, sched_setaffinity
 elif sys.platform == "linux":
     from os import sched_getaffinity, sched_setaffinity
 
-CHECK_INTERVAL_S = 0.25
+log = logging.getLogger("counter.system")
+
+PINNING_INTERVAL_S = 0.25
 SATURATED = 0.8  # The share of a core from which a node is pinned.
 CORE_FIELD = 36  # `processor` in proc_pid_stat(5), counted from the field after the command.
 
 
-def start(threads: Threads) -> None:
-    """Start the thread that applies the rule, if this is Linux and Python has a GIL."""
+def can_be_pinned() -> bool:
+    """Return whether this is Linux, Python has a GIL, and no sandbox forbids pinning.
+
+    This forks the process, so call it before any thread is started.
+    """
     has_gil = getattr(sys, "_is_gil_enabled", lambda: True)()
     if not has_gil or sys.platform != "linux":
-        return
-    with contextlib.suppress(OSError):
-        # This changes nothing. But if a sandbox kills the process for this call, that must happen
-        # at the start, and not on every node at once during the next burst of traffic.
+        return False
+
+    # A sandbox may kill the process that makes the call, as systemd does with the common setting
+    # `SystemCallFilter=~@resources`. So a child process tries the call first.
+    try:
+        child = os.fork()
+        if child == 0:
+            _try_pinning_and_exit()
+        _, status = os.waitpid(child, 0)
+    except OSError:
+        return False
+    if status != 0:
+        log.info("a sandbox forbids sched_setaffinity, so this node is a little slower when busy")
+    return status == 0
+
+
+def _try_pinning_and_exit() -> NoReturn:
+    exit_code = 1
+    try:
         sched_setaffinity(0, sched_getaffinity(0))
-        threads.repeat("affinity", CorePinner().check, pause_s=CHECK_INTERVAL_S)
+        exit_code = 0
+    finally:
+        os._exit(exit_code)  # Whatever happens, the child must not go on to run a second node.
 
 
 class CorePinner:
@@ -59,7 +81,7 @@ class CorePinner:
         self._checked_at = now
         self._cpu_s = cpu_s
 
-        with contextlib.suppress(OSError):  # A sandbox may lack /proc, or forbid these calls.
+        with contextlib.suppress(OSError):  # A sandbox may lack /proc.
             if is_saturated:
                 self._pin()
             else:

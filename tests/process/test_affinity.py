@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from counter.process import affinity
+from tests.helpers import PROGRAM, run_program
 
 if sys.platform != "linux" or len(affinity.sched_getaffinity(0)) < 2:
     pytest.skip("requires Linux and two cores", allow_module_level=True)
@@ -89,19 +90,34 @@ def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second
     assert cores_of(THIS_THREAD) == chosen
 
 
-def test_a_sandbox_may_forbid_pinning(run_for_a_second, monkeypatch):
+def test_a_failure_to_pin_is_ignored(run_for_a_second, monkeypatch):
     monkeypatch.setattr(affinity, "sched_setaffinity", Mock(side_effect=PermissionError))
     run_for_a_second(cpu_s=1.0)
     assert cores_of(THIS_THREAD) == ALL_CORES
 
-    threads = Mock()
-    affinity.start(threads)
-    threads.repeat.assert_not_called()
+
+def can_be_pinned_after(statement, *, has_gil=True):
+    """Ask a new process, because this one has threads and so must not fork."""
+    program = f"""if True:
+        import os, signal, sys
+        from unittest.mock import Mock
+        from counter.process import affinity
+        sys._is_gil_enabled = lambda: {has_gil}
+        {statement}
+        print(affinity.can_be_pinned())
+    """
+    return run_program(sys.executable, "-c", program, cwd=PROGRAM.parent).strip()
 
 
 @pytest.mark.parametrize("has_gil", [True, False])
-def test_only_a_python_with_a_gil_is_pinned(has_gil, monkeypatch):
-    monkeypatch.setattr(sys, "_is_gil_enabled", lambda: has_gil, raising=False)
-    threads = Mock()
-    affinity.start(threads)
-    assert threads.repeat.called == has_gil
+def test_only_a_python_with_a_gil_is_pinned(has_gil):
+    assert can_be_pinned_after("pass", has_gil=has_gil) == str(has_gil)
+
+
+@pytest.mark.parametrize(
+    "sandbox",
+    ["Mock(side_effect=PermissionError)", "lambda *_: os.kill(os.getpid(), signal.SIGKILL)"],
+    ids=["refuses", "kills"],
+)
+def test_a_node_survives_a_sandbox_that_forbids_pinning(sandbox):
+    assert can_be_pinned_after(f"affinity.sched_setaffinity = {sandbox}") == "False"
