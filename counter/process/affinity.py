@@ -4,13 +4,14 @@ Only one Python thread runs at a time, and each system call hands the GIL to ano
 thread is on another core, the core has to wake up and refill its caches first. So threads that take
 turns anyway are faster if they share a core.
 
-Four times a second, the node checks its CPU use. It is pinned only while that is above 80%:
+Four times a second, the node checks what share of a core it has used:
 
-    100%   The node has more requests than it can serve. It stays on the core that it is on.
-    50%    Another process is competing for that core. The node lets go, so the system can move it.
-    5%     The node has little to do. It lets go, because there is nothing to gain.
+    not pinned, above 40%   The node is busy. It pins itself to the core that it is running on.
+    pinned, below 80%       Either another process is competing for that core, or the node is not
+                            saturated. It unpins itself, so that the system can move it.
 
-So a neighbor that takes more than a fifth of the core can do so only until the next check.
+So a neighbor that takes more than a fifth of the core can do so only until the next check. A node
+whose load is between the two limits is pinned half of the time, which does no harm.
 """
 
 import contextlib
@@ -29,7 +30,10 @@ elif sys.platform == "linux":
 log = logging.getLogger("counter.system")
 
 PINNING_INTERVAL_S = 0.25
-SATURATED = 0.8  # The share of a core from which a node is pinned.
+# These are shares of a core. Until it is pinned, even a saturated node spends time waiting for the
+# GIL to change cores: on PyPy, it uses as little as 50%.
+PIN_ABOVE = 0.4
+UNPIN_BELOW = 0.8
 CORE_FIELD = 36  # `processor` in proc_pid_stat(5), counted from the field after the command.
 
 
@@ -71,33 +75,33 @@ class CorePinner:
     def __init__(self) -> None:
         self._checked_at = time.monotonic()
         self._cpu_s = time.process_time()
-        self._cores_before_pinning: set[int] | None = None
+        self._cores_before_pinning: set[int] = set()  # empty while the node is not pinned
 
     def check(self) -> None:
-        """Pin or release the process, according to its CPU use since the previous call."""
+        """Pin or unpin the process, according to its CPU use since the previous call."""
         now = time.monotonic()
         cpu_s = time.process_time()
-        is_saturated = cpu_s - self._cpu_s > SATURATED * (now - self._checked_at)
+        elapsed_s = now - self._checked_at
+        used_s = cpu_s - self._cpu_s
         self._checked_at = now
         self._cpu_s = cpu_s
 
+        is_pinned = len(self._cores_before_pinning) > 0
         with contextlib.suppress(OSError):  # A sandbox may lack /proc.
-            if is_saturated:
+            if not is_pinned and used_s > PIN_ABOVE * elapsed_s:
                 self._pin()
-            else:
-                self._release()
+            elif is_pinned and used_s < UNPIN_BELOW * elapsed_s:
+                self._unpin()
 
     def _pin(self) -> None:
-        if self._cores_before_pinning is None:
-            core = _current_core()
-            # The operator may have restricted the node to some cores, for example with taskset.
-            self._cores_before_pinning = sched_getaffinity(0)
-            _restrict_threads({core})
+        core = _current_core()
+        # The operator may have restricted the node to some cores, for example with taskset.
+        self._cores_before_pinning = sched_getaffinity(0)
+        _restrict_threads({core})
 
-    def _release(self) -> None:
-        if self._cores_before_pinning is not None:
-            _restrict_threads(self._cores_before_pinning)
-            self._cores_before_pinning = None
+    def _unpin(self) -> None:
+        _restrict_threads(self._cores_before_pinning)
+        self._cores_before_pinning = set()
 
 
 def _current_core() -> int:

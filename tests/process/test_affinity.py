@@ -70,6 +70,12 @@ def test_all_threads_of_a_saturated_node_stay_on_one_core(run_for_a_second, star
     assert cores_of(thread_id) == {core}
 
 
+def test_a_busy_node_is_pinned_before_it_fills_a_core(run_for_a_second):
+    """Under full load, PyPy uses only 50 to 70% of a core until it is pinned."""
+    run_for_a_second(cpu_s=0.5)
+    assert len(cores_of(THIS_THREAD)) == 1
+
+
 def test_a_node_that_has_to_share_its_core_is_released(run_for_a_second, start_thread):
     run_for_a_second(cpu_s=1.0)
     started_while_pinned = start_thread()
