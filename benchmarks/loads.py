@@ -8,7 +8,7 @@ import statistics
 import subprocess
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -22,7 +22,7 @@ REDIS_KEY = "views/blog/some-post-__rand_int__:2026-11-03"
 NAMES = 10_000
 BATCH_SIZE = 100  # as in requests.lua
 MAX_BATCH_SIZE = 1000
-ROUND_S = 1
+ROUND_S = 3  # A node takes up to half a second to notice the load and pin itself.
 MIN_SHARE_OF_BEST = 0.85  # a median below this share of the best round means a disturbed run
 
 
@@ -134,9 +134,9 @@ def round_robin(nodes: list[Server], clients: int, *, query: str) -> Result:
     return Result(len(latencies) / ROUND_S, percentile(latencies, 99) * 1000)
 
 
-def redis_server(*options: str) -> Server:
-    """Return a Redis server without snapshots."""
-    return Server(["redis-server", "--bind", HOST, "--save", "", *options])
+def redis_server(*options: str, launcher: Sequence[str] = ()) -> Server:
+    """Return a Redis server without snapshots, optionally started by a command such as taskset."""
+    return Server([*launcher, "redis-server", "--bind", HOST, "--save", "", *options])
 
 
 def redis_incr(server: Server, clients: int, *, pipeline: int = 1, names: int = NAMES) -> Result:

@@ -20,7 +20,6 @@ from processes import Server, run_cluster
 COUNTERS = 5000
 DAYS = 400
 CLIENTS = 8
-ROUND_S = 3  # a round should span more than the start of a report
 OTHER_NAME = "clicks/blog/some-post-%d@1d"  # increments leave the reported rows unchanged
 
 # Each report as a request and as SQL.
@@ -90,7 +89,7 @@ def download(node: Server, path: str, cancelled: threading.Event) -> None:
 
 def send_increments(node: Server) -> Result:
     """Send single increments for one round."""
-    return wrk(node, CLIENTS, pattern=OTHER_NAME, seconds=ROUND_S)
+    return wrk(node, CLIENTS, pattern=OTHER_NAME)
 
 
 def send_increments_during_report(node: Server, path: str) -> Result:

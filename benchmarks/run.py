@@ -4,7 +4,7 @@
     pip install -e '.[test,benchmarks]'
     python benchmarks/run.py
 
-Takes about twelve minutes, and needs Linux. Servers and load generators share this machine, so keep
+Takes about twenty minutes, and needs Linux. Servers and load generators share this machine, so keep
 it otherwise idle. Each table replaces the one that has the same title in its first cell.
 """
 
@@ -39,7 +39,9 @@ README = ROOT / "README.md"
 SINGLE = "Single increments"
 BATCHES = f"Batches of {BATCH_SIZE}"
 WAITING = "Writes that wait"
+KEYED = "Idempotency key"
 QUIET = "Three nodes"
+STEADY = "Nodes"
 REPORTS = f"Report on {reports.COUNTERS:,} counters of {reports.DAYS} days"
 SUMMARY = "Measurement"
 
@@ -50,11 +52,11 @@ def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
         "Setup": partial(describe_setup, rounds),
         SINGLE: partial(servers.single_increments, rounds),
         BATCHES: partial(servers.batches, rounds),
-        "Idempotency key": partial(servers.deduplication, rounds),
+        KEYED: partial(servers.deduplication, rounds),
         WAITING: partial(servers.waiting_writes, rounds),
         "Increments with max": partial(servers.limits, rounds),
         QUIET: servers.quiet_cluster,
-        "Nodes": scaling.cluster_sizes,
+        STEADY: scaling.cluster_sizes,
         f"Start with {scaling.KEYS:,} keys": scaling.start_up,
         REPORTS: partial(reports.measure, rounds),
         "Bytes per window": memory.measure_windows,
@@ -80,11 +82,15 @@ def summarize(tables: dict[str, Table]) -> Table:
     """Return the README's table."""
     single = tables[SINGLE]["counter-server"]["8 clients"]
     batched = tables[BATCHES][f"counter-server, {NAMES:,} windowed names"]["8 clients"]
-    lag = tables[QUIET]["Replication lag, p50 (ms)"]["Result"]
+    keyed = tables[KEYED]["One per request"]["8 clients"]
+    occasional_lag = format_cell(tables[QUIET]["Replication lag, p50 (ms)"]["Result"])
+    steady_lag = format_cell(tables[STEADY]["3"]["Lag, p50 (ms)"])
     return {
         f"Increments of {NAMES:,} daily counters": {"Nodes": "1", "Result": single},
         f"In batches of {BATCH_SIZE}": {"Nodes": "1", "Result": batched},
-        "Median replication lag (ms)": {"Nodes": "3", "Result": lag},
+        "One per request, with idempotency keys": {"Nodes": "3", "Result": keyed},
+        "Median lag of an occasional write": {"Nodes": "3", "Result": f"{occasional_lag} ms"},
+        f"Median lag at {scaling.RATE} writes/s": {"Nodes": "3", "Result": f"{steady_lag} ms"},
     }
 
 
@@ -148,7 +154,7 @@ def measure_servers(rounds: int, skipped: list[str]) -> None:
         if not title.startswith(tuple(skipped)):
             tables[title] = measure()
             publish(PAGE, title, tables[title])
-    if tables.keys() >= {SINGLE, BATCHES, QUIET}:
+    if tables.keys() >= {SINGLE, BATCHES, KEYED, QUIET, STEADY}:
         publish(README, SUMMARY, summarize(tables))
     if tables.keys() >= {SINGLE, BATCHES, WAITING}:
         draw_chart({title: tables[title] for title in (SINGLE, BATCHES, WAITING)})

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import sys
 import tempfile
 import time
@@ -32,15 +33,17 @@ from redis import Redis
 LAG_SAMPLES = 300
 IDLE_S = 10
 UVICORN = [sys.executable, "-m", "uvicorn", "benchmarks.baselines:app", "--no-access-log"]
+# A saturated node pins itself to one core, so the servers that it is compared with get that too.
+PINNED = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
 
 
 def single_increments(rounds: int) -> Table:
     """Compare servers that take one increment per request, without replication or persistence."""
     with (
         run_cluster(1) as [node],
-        Server([sys.executable, "benchmarks/baselines.py"]) as threaded,
-        Server(UVICORN) as uvicorn,
-        redis_server() as redis,
+        Server([*PINNED, sys.executable, "benchmarks/baselines.py"]) as threaded,
+        Server([*PINNED, *UVICORN]) as uvicorn,
+        redis_server(launcher=PINNED) as redis,
     ):
         create_counters([node])
         loads = {
@@ -67,7 +70,7 @@ def batches(rounds: int) -> Table:
             load = partial(wrk, node, kind="batch", pattern=pattern, names=names)
             loads[f"counter-server, {names:,} {label} names"] = load
         for names in (100, NAMES, 100_000):
-            redis = stack.enter_context(redis_server())
+            redis = stack.enter_context(redis_server(launcher=PINNED))
             load = partial(redis_incr, redis, pipeline=BATCH_SIZE, names=names)
             loads[f"Redis pipeline, {names:,} keys"] = load
         return compare(loads, [8], rounds)
