@@ -90,10 +90,9 @@ def wrk(
     pattern: str = WINDOWED_NAME,
     names: int = NAMES,
     query: str = "",
-    seconds: int = ROUND_S,
 ) -> Result:
     """Send one of the kinds of request in requests.lua, cycling through `names` counters."""
-    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}", "--timeout=30"]
+    command = ["wrk", "-t1", f"-c{clients}", f"-d{ROUND_S}", "--timeout=30"]
     command += ["-s", "benchmarks/requests.lua", server.url]
     command += ["--", kind, pattern, str(names), query, secrets.token_hex(12)]
     output = subprocess.check_output(command, cwd=ROOT, text=True)

@@ -40,8 +40,8 @@ SINGLE = "Single increments"
 BATCHES = f"Batches of {BATCH_SIZE}"
 WAITING = "Writes that wait"
 KEYED = "Idempotency key"
-QUIET = "Three nodes"
-STEADY = "Nodes"
+QUIET_CLUSTER = "Three nodes"
+CLUSTER_SIZES = "Nodes"
 REPORTS = f"Report on {reports.COUNTERS:,} counters of {reports.DAYS} days"
 SUMMARY = "Measurement"
 
@@ -55,8 +55,8 @@ def list_benchmarks(rounds: int) -> dict[str, Callable[[], Table]]:
         KEYED: partial(servers.deduplication, rounds),
         WAITING: partial(servers.waiting_writes, rounds),
         "Increments with max": partial(servers.limits, rounds),
-        QUIET: servers.quiet_cluster,
-        STEADY: scaling.cluster_sizes,
+        QUIET_CLUSTER: servers.quiet_cluster,
+        CLUSTER_SIZES: scaling.cluster_sizes,
         f"Start with {scaling.KEYS:,} keys": scaling.start_up,
         REPORTS: partial(reports.measure, rounds),
         "Bytes per window": memory.measure_windows,
@@ -83,8 +83,8 @@ def summarize(tables: dict[str, Table]) -> Table:
     single = tables[SINGLE]["counter-server"]["8 clients"]
     batched = tables[BATCHES][f"counter-server, {NAMES:,} windowed names"]["8 clients"]
     keyed = tables[KEYED]["One per request"]["8 clients"]
-    occasional_lag = format_cell(tables[QUIET]["Replication lag, p50 (ms)"]["Result"])
-    steady_lag = format_cell(tables[STEADY]["3"]["Lag, p50 (ms)"])
+    occasional_lag = format_cell(tables[QUIET_CLUSTER]["Replication lag, p50 (ms)"]["Result"])
+    steady_lag = format_cell(tables[CLUSTER_SIZES]["3"]["Lag, p50 (ms)"])
     return {
         f"Increments of {NAMES:,} daily counters": {"Nodes": "1", "Result": single},
         f"In batches of {BATCH_SIZE}": {"Nodes": "1", "Result": batched},
@@ -154,7 +154,7 @@ def measure_servers(rounds: int, skipped: list[str]) -> None:
         if not title.startswith(tuple(skipped)):
             tables[title] = measure()
             publish(PAGE, title, tables[title])
-    if tables.keys() >= {SINGLE, BATCHES, KEYED, QUIET, STEADY}:
+    if tables.keys() >= {SINGLE, BATCHES, KEYED, QUIET_CLUSTER, CLUSTER_SIZES}:
         publish(README, SUMMARY, summarize(tables))
     if tables.keys() >= {SINGLE, BATCHES, WAITING}:
         draw_chart({title: tables[title] for title in (SINGLE, BATCHES, WAITING)})

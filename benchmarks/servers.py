@@ -33,7 +33,7 @@ from redis import Redis
 LAG_SAMPLES = 300
 IDLE_S = 10
 UVICORN = [sys.executable, "-m", "uvicorn", "benchmarks.baselines:app", "--no-access-log"]
-# A saturated node pins itself to one core, so the servers that it is compared with get that too.
+# Where the load keeps a node pinned to one core, the servers that it is compared with are too.
 PINNED = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
 
 

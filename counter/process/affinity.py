@@ -1,4 +1,4 @@
-"""Keeps a saturated node on one core, where it serves about a third more increments.
+"""Keeps a busy node on one core, where it serves about a third more increments.
 
 Only one Python thread runs at a time, and each system call hands the GIL to another thread. If that
 thread is on another core, the core has to wake up and refill its caches first. So threads that take
@@ -7,11 +7,11 @@ turns anyway are faster if they share a core.
 Four times a second, the node checks what share of a core it has used:
 
     not pinned, above 40%   The node is busy. It pins itself to the core that it is running on.
-    pinned, below 80%       Either another process is competing for that core, or the node is not
-                            saturated. It unpins itself, so that the system can move it.
+    pinned, below 80%       Either another process is competing for that core, or the node has time
+                            to spare. It unpins itself, so that the system can move it.
 
-So a neighbor that takes more than a fifth of the core can do so only until the next check. A node
-whose load is between the two limits is pinned half of the time, which does no harm.
+Between 40% and 80%, a node thus changes its state at every check. That is deliberate: only by
+trying can it find out whether it would fill a core, and each unpinning lets it escape a neighbor.
 """
 
 import contextlib
@@ -30,11 +30,11 @@ elif sys.platform == "linux":
 log = logging.getLogger("counter.system")
 
 PINNING_INTERVAL_S = 0.25
-# These are shares of a core. Until it is pinned, even a saturated node spends time waiting for the
-# GIL to change cores: on PyPy, it uses as little as 50%.
+# These are shares of a core. The first is low because the threads of an unpinned node spend time
+# waiting for the GIL. On PyPy, such a node uses as little as 50% even under full load.
 PIN_ABOVE = 0.4
 UNPIN_BELOW = 0.8
-CORE_FIELD = 36  # `processor` in proc_pid_stat(5), counted from the field after the command.
+CORE_FIELD = 39 - 3  # `processor` is field 39 in proc_pid_stat(5), and field 3 follows the command.
 
 
 def can_be_pinned() -> bool:
@@ -75,7 +75,7 @@ class CorePinner:
     def __init__(self) -> None:
         self._checked_at = time.monotonic()
         self._cpu_s = time.process_time()
-        self._cores_before_pinning: set[int] = set()  # empty while the node is not pinned
+        self._cores_before_pinning: set[int] | None = None  # None while the node is not pinned
 
     def check(self) -> None:
         """Pin or unpin the process, according to its CPU use since the previous call."""
@@ -86,22 +86,19 @@ class CorePinner:
         self._checked_at = now
         self._cpu_s = cpu_s
 
-        is_pinned = len(self._cores_before_pinning) > 0
         with contextlib.suppress(OSError):  # A sandbox may lack /proc.
-            if not is_pinned and used_s > PIN_ABOVE * elapsed_s:
-                self._pin()
-            elif is_pinned and used_s < UNPIN_BELOW * elapsed_s:
-                self._unpin()
+            if self._cores_before_pinning is None:
+                if used_s > PIN_ABOVE * elapsed_s:
+                    self._pin()
+            elif used_s < UNPIN_BELOW * elapsed_s:
+                _restrict_threads(self._cores_before_pinning)
+                self._cores_before_pinning = None
 
     def _pin(self) -> None:
         core = _current_core()
-        # The operator may have restricted the node to some cores, for example with taskset.
+        # The operator may have started the node on only some cores, for example with taskset.
         self._cores_before_pinning = sched_getaffinity(0)
         _restrict_threads({core})
-
-    def _unpin(self) -> None:
-        _restrict_threads(self._cores_before_pinning)
-        self._cores_before_pinning = set()
 
 
 def _current_core() -> int:
@@ -112,8 +109,8 @@ def _current_core() -> int:
 
 def _restrict_threads(cores: set[int]) -> None:
     """Let all threads of this process run only on some cores."""
-    # A new thread inherits the cores of its parent, so it may have got the old ones during the
-    # first pass. The second pass finds such a thread.
+    # A thread that starts during the first pass may inherit the previous cores from its parent.
+    # The second pass finds such a thread.
     for _ in range(2):
         for thread_id in os.listdir("/proc/self/task"):
             with contextlib.suppress(OSError):  # The thread may have ended.

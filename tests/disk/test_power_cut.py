@@ -5,7 +5,6 @@ Here the data file is on a file system of its own, which is shut down without wr
 """
 
 import contextlib
-import fcntl
 import os
 import struct
 import subprocess
@@ -44,6 +43,8 @@ def mounted(image):
 
 
 def cut_power(folder):
+    import fcntl  # Windows lacks it, and must still be able to collect this file.
+
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
@@ -60,6 +61,9 @@ def test_durable_writes_survive_power_cuts(disk, start_process):
                 assert node.client.post("/increment?durable=true&timeout=60").json()["durable"]
             cut_power(folder)
             node.kill()
+
+    with mounted(disk) as folder:
+        assert start_process("--data", folder / "counts.db").client.count() == 40
 
 
 def test_a_backup_survives_a_power_cut(disk, tmp_path, start_process):

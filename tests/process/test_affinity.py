@@ -1,6 +1,7 @@
-"""A saturated node is pinned to one core, and any other node is not."""
+"""A busy node is pinned to one core, and stays there only while it fills that core."""
 
 import sys
+import textwrap
 import threading
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -104,7 +105,7 @@ def test_a_failure_to_pin_is_ignored(run_for_a_second, monkeypatch):
 
 def can_be_pinned_after(statement, *, has_gil=True):
     """Ask a new process, because this one has threads and so must not fork."""
-    program = f"""if True:
+    program = f"""
         import os, signal, sys
         from unittest.mock import Mock
         from counter.process import affinity
@@ -112,7 +113,7 @@ def can_be_pinned_after(statement, *, has_gil=True):
         {statement}
         print(affinity.can_be_pinned())
     """
-    return run_program(sys.executable, "-c", program, cwd=PROGRAM.parent).strip()
+    return run_program(sys.executable, "-c", textwrap.dedent(program), cwd=PROGRAM.parent).strip()
 
 
 @pytest.mark.parametrize("has_gil", [True, False])
