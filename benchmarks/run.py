@@ -4,7 +4,7 @@
     pip install -e '.[test,benchmarks]'
     python benchmarks/run.py
 
-Takes about twenty minutes, and needs Linux. Servers and load generators share this machine, so keep
+Takes up to half an hour, and needs Linux. Servers and load generators share this machine, so keep
 it otherwise idle. Each table replaces the one that has the same title in its first cell.
 """
 
@@ -88,7 +88,7 @@ def summarize(tables: dict[str, Table]) -> Table:
     return {
         f"Increments of {NAMES:,} daily counters": {"Nodes": "1", "Result": single},
         f"In batches of {BATCH_SIZE}": {"Nodes": "1", "Result": batched},
-        "One per request, with idempotency keys": {"Nodes": "3", "Result": keyed},
+        "Singly, with idempotency keys": {"Nodes": "3", "Result": keyed},
         "Median lag of an occasional write": {"Nodes": "3", "Result": f"{occasional_lag} ms"},
         f"Median lag at {scaling.RATE} writes/s": {"Nodes": "3", "Result": f"{steady_lag} ms"},
     }

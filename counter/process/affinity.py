@@ -1,4 +1,4 @@
-"""Keeps a busy node on one core, where it serves about a third more increments.
+"""Keeps a busy node on one core, where it serves about 40% more increments.
 
 Only one Python thread runs at a time, and each system call hands the GIL to another thread. If that
 thread is on another core, the core has to wake up and refill its caches first. So threads that take
