@@ -14,6 +14,7 @@ from counter.model.names import PLAIN, Name, parse_name
 from counter.model.windows import Calendar
 from counter.node.node import Node
 from counter.store.snapshots import Snapshot
+from counter.store.store import Store
 
 PARAMETERS = ("name", *reads.COUNT_PARAMETERS)
 
@@ -34,8 +35,15 @@ def read(node: Node, request: Request) -> Response:
     fields = {"counts": counts, "next": None, **describe_accuracy(counts), **completeness}
     for name in names:
         if counts[name.text] == 0 and "hint" not in fields:
-            fields |= reads.suggest_windowed(node.store, name)
+            fields |= _suggest(node.store, name)
     return json_response(fields)
+
+
+def _suggest(store: Store, name: Name) -> dict[str, object]:
+    """Return the field `hint` if a name that reads as 0 looks like a mistake."""
+    if "," in name.text and not store.has_counter(name.counter):
+        return {"hint": f"there is no counter {name.text}; to read several, use name=a&name=b"}
+    return reads.suggest_windowed(store, name)
 
 
 def _parse_names(request: Request, period: Period | None) -> list[Name]:
