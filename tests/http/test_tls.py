@@ -2,7 +2,9 @@
 
 import shutil
 import signal
+import socket
 import ssl
+import struct
 
 import pytest
 import requests
@@ -73,6 +75,22 @@ def test_plain_http_at_a_tls_port_changes_nothing(start_node, tls_options):
 
 def to_arguments(options):
     return [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+
+
+def test_a_reset_connection_prints_no_traceback(start_process, tls_options):
+    process = start_process(*to_arguments(tls_options), scheme="https")
+    context = ssl.create_default_context(cafile=tls_options["tls_ca"])
+    reset_on_close = struct.pack("ii", 1, 0)
+
+    # The reset has to arrive before the node has finished writing, which it does most of the time.
+    for _ in range(10):
+        with context.wrap_socket(connect(process.client), server_hostname="localhost") as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset_on_close)
+            client.sendall(b"GET /count HTTP/1.1\r\nHost: localhost\r\n\r\n")
+
+    process.send_signal(signal.SIGTERM)
+    assert process.wait() == 0
+    assert "Traceback" not in process.log
 
 
 def test_sighup_loads_a_new_certificate(start_process, tls_options, folder):
