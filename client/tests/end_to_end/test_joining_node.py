@@ -16,6 +16,8 @@ LIMIT_KEY = "LIMITER/joining/10/1/year"
 def joining_node(monkeypatch):
     """The URL of a real node that stays empty, because its only seed never responds."""
     monkeypatch.setattr("counter.node.joining.HEARTBEAT_TRAVEL_S", 0.0)
+    # A new node would hold a request for about as long as the command waits for a response.
+    monkeypatch.setattr("counter.api.readiness.HOLD_S", 0.0)
     with socket.create_server(("127.0.0.1", 0)) as seed:
         with helpers.run_node(peers=(f"127.0.0.1:{seed.getsockname()[1]}",)) as node:
             yield node.url
