@@ -12,7 +12,7 @@ from urllib.parse import unquote
 from .names import escape_name, strip_window
 
 ENCODABLE = re.compile(r"[^A-Za-z0-9._-]")  # No common encoder changes the other characters.
-ADVICE = 'see "Use another language" in the metering guide for how to repair that'
+ADVICE = 'see "Merge two spellings of a customer" in docs/runbook.md'
 
 
 def escape_segment(text: str) -> str:

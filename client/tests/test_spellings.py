@@ -105,11 +105,13 @@ def test_erasing_a_customer_names_a_spelling_that_may_be_another_customer(meter,
     meter.erase_customer("Bolt Ltd")
 
 
-def test_the_encoder_in_the_guide_agrees_with_the_client():
-    guide = (PROGRAM.parent / "docs/guides/metering.md").read_text(encoding="utf-8")
-    [encoder] = re.findall(r"```js\n(.*?)```", guide, re.DOTALL)
+def test_the_encoder_of_the_javascript_example_agrees_with_the_client():
+    example = PROGRAM.parent / "examples/billing.mjs"
     texts = ["", ".", "..", "...", "a/./b", "../a", "100%", "a%2Fb", "ann@example.org", "語 🙂"]
     texts += [f"a{chr(code)}" for code in [*range(256), 0x2028, 0x2029]]
-    script = f"{encoder} console.log(JSON.stringify({json.dumps(texts)}.map(encodeSegment)))"
-    output = run_program("node", "-e", script, encoding="utf-8")
+    script = f"""
+        import {{ encodeSegment }} from "{example.as_uri()}";
+        console.log(JSON.stringify({json.dumps(texts)}.map(encodeSegment)));
+    """
+    output = run_program("node", "--input-type=module", "-e", script, encoding="utf-8")
     assert json.loads(output) == [escape_segment(text) for text in texts]

@@ -1,0 +1,116 @@
+"""examples/billing.mjs counts each event once, under the names and keys that `Meter` uses."""
+
+import json
+import os
+import subprocess
+from collections import Counter
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import pytest
+from counter_client import Meter
+
+from tests.helpers import Process, require_program, wait_until
+
+pytestmark = pytest.mark.heavy
+
+WORKER = Path(__file__).with_name("deliver_events.mjs")
+CUSTOMERS = ["acme", "ann@example.org", "Bolt Ltd", "org:7/../100%", "Café\n\u2028"]
+MODELS = ["small", "maker/large@2", "."]
+NOW = datetime.now(timezone.utc)
+
+
+class Cluster:
+    """Three nodes with data files."""
+
+    def __init__(self, folder):
+        self._folder = folder
+        self.nodes = [Process("--data", folder / "0.db")]
+        seed = self.nodes[0].client.address
+        self.nodes += [Process("--data", folder / f"{n}.db", "--peers", seed) for n in (1, 2)]
+        self.addresses = [node.client.address for node in self.nodes]
+        wait_until(lambda: all(len(node.client.list_active_peers()) == 2 for node in self.nodes))
+
+    def crash_and_restart_first_node(self):
+        self.nodes[0].kill()
+        _, port = self.addresses[0].split(":")
+        self.nodes[0] = Process("--data", self._folder / "0.db", "--port", port)
+
+    def deliver(self, events):
+        """Yield the id and the result of each event, as the worker finishes it."""
+        environment = os.environ | {"COUNTER_SERVERS": ",".join(self.addresses)}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        with subprocess.Popen(
+            [require_program("node"), WORKER], env=environment, **pipes
+        ) as worker:
+            with worker.stdin:
+                json.dump(events, worker.stdin)
+            for line in worker.stdout:
+                delivery = json.loads(line)
+                yield delivery["id"], delivery["result"]
+        if worker.returncode != 0:
+            raise subprocess.CalledProcessError(worker.returncode, worker.args)
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    cluster = Cluster(tmp_path)
+    yield cluster
+    for node in cluster.nodes:
+        node.kill()
+
+
+@pytest.fixture
+def meter(cluster, connect):
+    return Meter(connect(*cluster.addresses), "tokens", dimensions=["model"])
+
+
+def event(call, id, customer, time=NOW, **fields):
+    return {"call": call, "id": id, "customer": customer, "time": time.isoformat(), **fields}
+
+
+def test_redeliveries_and_a_crash_change_no_number(cluster, meter):
+    payments = [event("addCredit", "payment-1", each, amount=100) for each in CUSTOMERS]
+    list(cluster.deliver(payments * 2))
+
+    # Each customer's quota covers 5 of its 30 jobs, and its credit 10 more.
+    events = []
+    for number in range(30 * len(CUSTOMERS)):
+        customer, model = CUSTOMERS[number % len(CUSTOMERS)], MODELS[number % len(MODELS)]
+        job = event("pay", f"job-{number}", customer, cost=10, monthlyQuota=50)
+        usage = event("recordUsage", f"usage-{number}", customer, model=model, amount=7)
+        events += [job, usage, job, usage]
+
+    results = {}
+    for number, (id, result) in enumerate(cluster.deliver(events * 2)):
+        assert results.setdefault(id, result) == result, "a redelivery has had another result"
+        if number == 50:
+            cluster.crash_and_restart_first_node()
+
+    paid_from = Counter(result for id, result in results.items() if id.startswith("job-"))
+    assert paid_from == {"quota": 25, "credit": 50, None: 75}
+    assert meter.usage(at=NOW) == {(each, model): 70 for each in CUSTOMERS for model in MODELS}
+    assert [meter.balance(each) for each in CUSTOMERS] == [0] * len(CUSTOMERS)
+
+
+def test_an_event_counts_once_if_python_delivers_it_too(cluster, meter):
+    for customer in CUSTOMERS:
+        meter.add_credit("payment-1", customer, 100, time=NOW, strict=True)
+        meter.spend_credit("job-1", customer, 30, time=NOW)
+        meter.record("usage-1", customer, 7, time=NOW, dimensions={"model": "a/b@2"})
+        events = [
+            event("addCredit", "payment-1", customer, amount=100),
+            event("pay", "job-1", customer, cost=30, monthlyQuota=50),
+            event("recordUsage", "usage-1", customer, model="a/b@2", amount=7),
+        ]
+        assert dict(cluster.deliver(events))["job-1"] == "credit"
+        assert meter.usage(customer, at=NOW) == {(customer, "a/b@2"): 7}
+        assert meter.balance(customer) == 70
+
+
+def test_a_payment_that_is_too_old_is_refused_and_not_retried(cluster, meter, capfd):
+    late = event("addCredit", "payment-1", "acme", NOW - timedelta(days=5), amount=100)
+    with pytest.raises(subprocess.CalledProcessError):
+        list(cluster.deliver([late]))
+    assert "/problems/key-too-old" in capfd.readouterr().err
+    assert meter.balance("acme") == 0
