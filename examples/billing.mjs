@@ -9,12 +9,12 @@
 //   }
 //
 // `time` is the Date of the event itself. A call counts once, however often you repeat it within
-// four days of that time. So let your queue retry after any error, except for a Refused.
+// four days of that time. So let your queue retry after any error, except for a Refused. Give each
+// job to one worker at a time, because a job that pay() has turned down may succeed after a top-up.
 //
 // The nodes need --data. The counters and keys are those of the Python client's
 // Meter(counters, "tokens", dimensions=["model"]), which can therefore write the invoices.
 
-import assert from "node:assert";
 import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -22,52 +22,68 @@ const METER = "tokens";
 const KEY_TTL_S = 4 * 24 * 3600;
 const MAX_ATTEMPTS = 10;
 const ATTEMPT_TIMEOUT_S = 2;
+const OVER_LIMIT = 409;
+const KEY_USED = 422;
 
 const { COUNTER_SERVERS = "localhost:8080", COUNTER_TOKEN } = process.env;
 const servers = COUNTER_SERVERS.split(",").map(url => (url.includes("://") ? url : `http://${url}`));
 const acks = Math.min(2, servers.length); // Make this 2 if your only address is that of a proxy.
 let currentServer = 0;
 
-/** The nodes have rejected a write. A retry cannot help, and the message says why. */
-export class Refused extends Error {}
+/** The write is invalid, or the nodes have rejected it. The message says why. */
+export class Refused extends Error {
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
 
 /** Counts an event's usage in the month in which the event happened. */
 export async function recordUsage({ id, customer, model, amount, time }) {
-  assert(Number.isSafeInteger(amount), "the amount must be an integer");
+  if (!Number.isSafeInteger(amount)) throw new Refused("the amount must be an integer");
   const name = encodeSegment(customer);
   const batch = {
     [`${METER}/${name}/${encodeSegment(model)}@1mo`]: amount,
     [`meters/${name}/${METER}@1mo`]: amount,
-    [`credit/${name}/balance`]: 0, // Meter sends this entry, and a retry must have the same ones.
+    [`credit/${name}/balance`]: 0, // This changes nothing, but makes the request equal to Meter's.
   };
-  const query = { at: time.toISOString() };
-  await write(batch, { key: createKey(METER, name, id), time, query });
+  await write(batch, createKey(METER, name, id), time, { at: time.toISOString() });
 }
 
 /** Adds a payment or a refund to a customer's credit. */
 export async function addCredit({ id, customer, amount, time }) {
   const name = encodeSegment(customer);
   const batch = { [`credit/${name}/balance`]: amount };
-  await write(batch, { key: createKey("credit", name, id), time, query: { strict: true } });
+  await write(batch, createKey("credit", name, id), time, { strict: true });
 }
 
 /** Pays for a job, and returns "quota" or "credit". Returns null if neither covers the cost. */
 export async function pay({ id, customer, cost, monthlyQuota = 0, time }) {
-  assert(cost > 0, "the cost must be positive");
+  if (!(cost > 0)) throw new Refused("the cost must be positive");
   const name = encodeSegment(customer);
   const fromQuota = { [`credit/${name}/quota@1mo`]: { amount: cost, max: monthlyQuota } };
   const fromCredit = { [`credit/${name}/balance`]: { amount: -cost, min: 0 } };
 
-  // Both writes have the same key, so only one of them can ever count. A 409 means that the cost
-  // does not fit. A 422 means that an earlier call has used the key to pay from the credit.
-  const options = { key: createKey(`credit:${METER}`, name, id), time, query: { strict: true } };
-  if (await write(fromQuota, options, [409, 422])) return "quota";
-  if (await write(fromCredit, options, [409])) return "credit";
+  // Both writes have the same key, so only one of them can ever count.
+  const key = createKey(`credit:${METER}`, name, id);
+  try {
+    await write(fromQuota, key, time, { strict: true, at: time.toISOString() });
+    return "quota";
+  } catch (error) {
+    // If the key has been used, an earlier call has paid from the credit. Confirm that below.
+    if (error.status !== OVER_LIMIT && error.status !== KEY_USED) throw error;
+  }
+  try {
+    await write(fromCredit, key, time, { strict: true });
+    return "credit";
+  } catch (error) {
+    if (error.status !== OVER_LIMIT) throw error;
+  }
   return null;
 }
 
-/** Applies a batch once. Returns true if it has counted, and false for an expected rejection. */
-async function write(batch, { key, time, query }, expectedRejections = []) {
+/** Applies a batch once, or throws. */
+async function write(batch, key, time, query) {
   const timeout = ATTEMPT_TIMEOUT_S / 2; // The node must stop waiting for its peers before we do.
   const path = `/increments?${new URLSearchParams({ ...query, acks, durable: true, timeout })}`;
   const headers = {
@@ -78,9 +94,7 @@ async function write(batch, { key, time, query }, expectedRejections = []) {
   if (COUNTER_TOKEN) headers.Authorization = `Bearer ${COUNTER_TOKEN}`;
 
   const { status, text } = await postWithFailover(path, headers, JSON.stringify(batch));
-  if (status === 200) return true;
-  if (expectedRejections.includes(status)) return false;
-  throw new Refused(text);
+  if (status !== 200) throw new Refused(text, status);
 }
 
 /** Tries one node after another, and returns the first response that a retry would not change. */
@@ -108,7 +122,7 @@ function needsRetry(status) {
 }
 
 function createKey(root, name, id) {
-  assert(id, "every event needs an id");
+  if (!id) throw new Refused("every event needs an id");
   return createHash("sha256").update(`${root}/${name}/${id}`).digest("hex");
 }
 

@@ -5,6 +5,7 @@ import os
 import subprocess
 from collections import Counter
 from datetime import datetime, timedelta, timezone
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -73,23 +74,23 @@ def test_redeliveries_and_a_crash_change_no_number(cluster, meter):
     payments = [event("addCredit", "payment-1", each, amount=100) for each in CUSTOMERS]
     list(cluster.deliver(payments * 2))
 
-    # Each customer's quota covers 5 of its 30 jobs, and its credit 10 more.
+    # Each customer has 30 jobs. Its quota covers 5 of them, and its credit 10 more.
     events = []
-    for number in range(30 * len(CUSTOMERS)):
-        customer, model = CUSTOMERS[number % len(CUSTOMERS)], MODELS[number % len(MODELS)]
+    for number, (_, customer, model) in enumerate(product(range(10), CUSTOMERS, MODELS)):
         job = event("pay", f"job-{number}", customer, cost=10, monthlyQuota=50)
         usage = event("recordUsage", f"usage-{number}", customer, model=model, amount=7)
-        events += [job, usage, job, usage]
+        events += [job, job, usage, usage]  # Each event races its own duplicate.
+    late_redeliveries = events[::2]
 
     results = {}
-    for number, (id, result) in enumerate(cluster.deliver(events * 2)):
+    for number, (id, result) in enumerate(cluster.deliver(events + late_redeliveries)):
         assert results.setdefault(id, result) == result, "a redelivery has had another result"
-        if number == 50:
+        if number == 50:  # The quotas and the credit are not used up yet.
             cluster.crash_and_restart_first_node()
 
     paid_from = Counter(result for id, result in results.items() if id.startswith("job-"))
     assert paid_from == {"quota": 25, "credit": 50, None: 75}
-    assert meter.usage(at=NOW) == {(each, model): 70 for each in CUSTOMERS for model in MODELS}
+    assert meter.usage(at=NOW) == dict.fromkeys(product(CUSTOMERS, MODELS), 10 * 7)
     assert [meter.balance(each) for each in CUSTOMERS] == [0] * len(CUSTOMERS)
 
 
