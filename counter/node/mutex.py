@@ -47,7 +47,6 @@ log = logging.getLogger("counter.mutex")
 
 ASK_AGAIN_S = 0.1
 MAX_HANDOVER_DELAY_S = 0.1  # A peer that asks waits this long for the holder's own waiting writes.
-CLAIM_TIMEOUT_S = 5.0  # for each step of one attempt
 
 
 class Mutex:
@@ -250,9 +249,10 @@ class StrictWrites:
 
         # The member lists in the responses reveal any node that this one has not heard of. Such a
         # node may have been handed the old token.
-        if not barriers.exchange_heartbeats(self._cluster, self._gossip, peers, CLAIM_TIMEOUT_S):
+        timeout_s = self._config.peer_timeout
+        if not barriers.exchange_heartbeats(self._cluster, self._gossip, peers, timeout_s):
             return
-        outcome = barriers.fetch_from(self._cluster, self._replicator, peers, CLAIM_TIMEOUT_S)
+        outcome = barriers.fetch_from(self._cluster, self._replicator, peers, timeout_s)
         if not outcome.late_peers and not outcome.has_membership_changed:
             self._mutex.finish_claim()
 

@@ -4,7 +4,7 @@ import pytest
 
 from counter.cluster import messages
 from counter.cluster.protocol import HEARTBEAT, SYNC, MutexToken
-from tests.simulation.network import NEVER
+from tests.simulation.network import NEVER, WAIT_TIMEOUT_S
 from tests.simulation.scheduler import Process
 from tests.simulation.test_resets import both_ways, intercept_syncs
 
@@ -18,10 +18,10 @@ def sell(node, seats=1000, timeout_s=5, key=""):
     return node.request(f"POST /increment/a?max={seats}&strict=true&timeout={timeout_s}", key=key)
 
 
-def start_cluster(network, size):
+def start_cluster(network, size, timeout_s=WAIT_TIMEOUT_S):
     addresses = [f"h{number}:1" for number in range(1, size + 1)]
     nodes = [network.start(address, addresses) for address in addresses]
-    network.wait_until(network.is_healthy)
+    network.wait_until(network.is_healthy, timeout_s)
     return nodes
 
 
@@ -262,6 +262,14 @@ def test_neither_side_of_a_partition_can_claim_the_first_token(network, trio):
     network.heal()
     network.run(UNTIL_DEAD_S)
     assert [sell(node, seats=1).status for node in trio] == [200, 409, 409]
+
+
+@several_seeds
+@pytest.mark.parametrize("delay_s", [0.45, 0.6])
+def test_a_claim_finishes_although_some_heartbeat_is_always_under_way(network, delay_s):
+    network.delay_s = delay_s
+    node, *_ = start_cluster(network, 3, timeout_s=60)
+    assert sell(node, timeout_s=20).status == 200
 
 
 def crash_after_a_sale_that_one_peer_has(network):
