@@ -241,7 +241,7 @@ class StrictWrites:
     def _claim(self, token: MutexToken) -> None:
         """Make one attempt to replace a lost token, or to finish this node's earlier claim."""
         peers = self._peers.current()
-        if self._joiner.list_seeds_out_of_reach() or not all(peer.is_reachable for peer in peers):
+        if self._list_needed_seeds(token) or not all(peer.is_reachable for peer in peers):
             return
         self._mutex.begin_claim(lost=token)
         if not self._mutex.is_claiming:
@@ -269,8 +269,7 @@ class StrictWrites:
         for peer in self._list_needed_peers(token):
             if not peer.is_active:
                 return _out_of_reach(peer.address, barriers.advise_on_dead_peer(peer))
-        must_claim = self._find_peer(token.holder) is None
-        if must_claim and (seeds := self._joiner.list_seeds_out_of_reach()):
+        if seeds := self._list_needed_seeds(token):
             return _out_of_reach(seeds[0], barriers.MISSING_SEED_ADVICE)
         return None
 
@@ -286,6 +285,20 @@ class StrictWrites:
         """Return the peer that holds the token or, if no peer is known to hold it, all of them."""
         holder = self._find_peer(token.holder)
         return [holder] if holder and not token.is_claim else self._peers.current()
+
+    def _list_needed_seeds(self, token: MutexToken) -> list[str]:
+        """Return the missing seeds that a claim has to wait for, if the token needs a claim."""
+        if self._mutex.is_held or self._find_peer(token.holder):
+            return []
+        seeds = self._joiner.list_seeds_out_of_reach()
+        if seeds or token.epoch > 0:
+            return seeds
+
+        # Nodes that know of no token may all have lost their member lists, by restarting without a
+        # data file or with a copy of one. A missing seed may then have the latest strict writes.
+        # A seed that is in the member list needs no such care: it is a peer, or it has left.
+        listed = {self._peers.own.address, *(peer.address for peer in self._peers.listed())}
+        return [address for address in self._cluster.seeds.missing() if address not in listed]
 
 
 def _out_of_reach(address: str, advice: str) -> Rejected:

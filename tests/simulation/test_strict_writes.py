@@ -316,6 +316,32 @@ def test_a_node_that_has_not_found_its_seed_claims_no_token(network):
     assert node.count() == 0
 
 
+def test_nodes_whose_files_have_moved_wait_for_a_late_seed(network, disks, trio):
+    last, *others = trio
+    last.increment("other")
+    for node in others:
+        network.shut_down(node.address)
+    assert sell(last, seats=1).status == 200
+    network.shut_down(last.address)
+
+    moved = [network.start(node.address, ADDRESSES, node.copy_file()) for node in others]
+    network.wait_until(lambda: all(node.has_joined() for node in moved), timeout_s=60)
+    assert sell(moved[0], seats=1).body["detail"] == (
+        "strict writes need h1:1, which is out of reach;"
+        " wait for the seed to start, or correct --peers"
+    )
+    network.wait_until(network.start(last.address, ADDRESSES, last.copy_file()).has_joined)
+    assert sell(moved[0], seats=1).status == 409
+
+
+def test_a_seed_that_has_left_does_not_delay_the_first_claim(network, trio):
+    network.shut_down("h3:1")
+    network.shut_down("h2:1")
+    node = network.start("h2:1", ADDRESSES)
+    network.wait_until(network.is_healthy)
+    assert sell(node).status == 200
+
+
 def test_a_claim_does_not_overlook_a_holder_that_has_only_just_joined(network, trio):
     """The third node hears of the token in a sync, before any heartbeat has listed the new node."""
     holder = make_holder(trio[0])
