@@ -26,7 +26,7 @@ Coherence in Shared Virtual Memory Systems" (1989).
 import contextlib
 import logging
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from counter.cluster.cluster import Cluster
 from counter.cluster.membership import Peer, Probe
@@ -164,14 +164,19 @@ class StrictWrites:
         self._progress = cluster.progress
         self._worker = WorkerPool(runtime.threads, "mutex", 1, self._acquire)
 
-    def commit(self, write: Write, *, deadline: float) -> Result:
-        """Wait for the token until a monotonic time, and then do what Replicator.commit() does.
+    def commit(self, write: Write, *, deadline: float, has_hung_up: Callable[[], bool]) -> Result:
+        """Wait for the token, and then do what Replicator.commit() does.
+
+        Args:
+            write: The changes to make.
+            deadline: The monotonic time at which to stop waiting.
+            has_hung_up: Returns whether the caller has closed its connection.
 
         Raises:
-            Rejected: The token did not come in time, a node that is needed for it is dead, or the
-                store has rejected the write. Nothing is changed.
+            Rejected: The token did not come in time, a node that is needed for it is dead, the
+                caller has hung up, or the store has rejected the write. Nothing is changed.
         """
-        if result := self._try_commit(write):
+        if result := self._try_commit(write, has_hung_up):
             return result
 
         def is_wait_over() -> bool:
@@ -180,13 +185,18 @@ class StrictWrites:
 
         with self._mutex.wanted():
             while self._progress.wait_until(is_wait_over, deadline - self._clock.monotonic()):
-                if result := self._try_commit(write):
+                if self._clock.monotonic() > deadline:
+                    break  # This node has been frozen, and has got the token only afterwards.
+                if result := self._try_commit(write, has_hung_up):
                     return result
                 if obstacle := self._find_obstacle():
                     raise obstacle
         raise self._explain_timeout()
 
-    def _try_commit(self, write: Write) -> Result | None:
+    def _try_commit(self, write: Write, has_hung_up: Callable[[], bool]) -> Result | None:
+        # A caller that has given up may have retried at another node, and got a rejection there.
+        if has_hung_up():
+            raise Rejected(Reason.PEERS_LATE, "the caller of this strict write has hung up")
         with self._mutex.lock:
             if not self._may_write():
                 return None

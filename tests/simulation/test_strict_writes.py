@@ -152,6 +152,19 @@ def test_a_silent_holder_keeps_the_token(network, trio):
     assert sell(trio[1]).body["count"] == 2
 
 
+def test_a_write_whose_timeout_has_passed_during_a_hang_does_not_count(network, trio):
+    holder, waiting = make_holder(trio[0]), trio[1]
+
+    def hang_just_as_the_token_arrives():
+        waiting.app.cluster.progress.wait_until(lambda: waiting.app.mutex.is_held, NEVER)
+        waiting.paused_until = network.now + 2
+
+    network.spawn(waiting, hang_just_as_the_token_arrives)
+    network.run(0.001)
+    assert sell(waiting, timeout_s=1).problem == "peers-late"
+    assert waiting.count() == holder.count() == 1
+
+
 def test_plain_writes_go_on_while_strict_writes_wait(network, trio):
     holder = make_holder(trio[0])
     holder.paused_until = NEVER
