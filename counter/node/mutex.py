@@ -162,6 +162,7 @@ class StrictWrites:
         self._peers = cluster.peers
         self._clock = cluster.clock
         self._progress = cluster.progress
+        self._has_been_used = False
         self._worker = WorkerPool(runtime.threads, "mutex", 1, self._acquire)
 
     def commit(self, write: Write, *, deadline: float, has_hung_up: Callable[[], bool]) -> Result:
@@ -176,6 +177,7 @@ class StrictWrites:
             Rejected: The token did not come in time, a node that is needed for it is dead, the
                 caller has hung up, or the store has rejected the write. Nothing is changed.
         """
+        self._has_been_used = True
         if result := self._try_commit(write, has_hung_up):
             return result
 
@@ -267,6 +269,19 @@ class StrictWrites:
             self._mutex.finish_claim()
 
     # Errors
+
+    def list_missing_nodes(self) -> list[str]:
+        """Return the addresses of the nodes whose absence has stopped strict writes at this node.
+
+        The list is empty if there is no sign that anyone uses strict writes.
+        """
+        token = self._cluster.mutex_token
+        is_in_use = self._has_been_used or token.epoch > 0
+        if not is_in_use or (self._mutex.is_held and self._peers.reachable()):
+            return []
+        needed = self._list_needed_peers(token)
+        missing = [peer for peer in needed if not peer.is_active or peer.last_probe is Probe.FAILED]
+        return [peer.address for peer in missing] or self._list_needed_seeds(token)
 
     def _find_obstacle(self) -> Rejected | None:
         """Return the error for a waiting write if waiting any longer cannot help, and else None."""

@@ -383,6 +383,37 @@ def test_a_delayed_handover_does_not_outrank_a_later_claim(network, trio):
     assert trio[2].app.mutex.is_held
 
 
+# What `counter status` shows
+
+
+def list_strict_problems(node):
+    return [each for each in node.request("GET /peers").body["problems"] if "strict" in each]
+
+
+def test_a_dead_holder_is_reported_until_it_is_forgotten(network, trio):
+    holder = make_holder(trio[0])
+    network.kill(holder.address)
+    network.run(UNTIL_DEAD_S)
+    assert list_strict_problems(trio[1]) == ["has stopped strict writes, which wait for h1:1"]
+    forget(network, holder, at=trio[1])
+    assert list_strict_problems(trio[1]) == []
+
+
+def test_a_dead_node_that_strict_writes_do_not_need_is_not_blamed(network, trio):
+    make_holder(trio[0])
+    network.kill("h3:1")
+    network.run(UNTIL_DEAD_S)
+    assert list_strict_problems(trio[0]) == list_strict_problems(trio[1]) == []
+
+
+def test_a_missing_seed_is_blamed_only_once_strict_writes_are_used(network):
+    node = network.start("h2:1", seeds=["h1:1"])
+    network.wait_until(node.has_joined, timeout_s=60)
+    assert list_strict_problems(node) == []
+    sell(node)
+    assert list_strict_problems(node) == ["has stopped strict writes, which wait for h1:1"]
+
+
 # Other versions, and bad messages
 
 
