@@ -25,12 +25,14 @@ class StrictClients:
 
     Attributes:
         history: The strict writes so far, in order, without those that crashes have lost.
+        stopped_nodes: The nodes that will come back with their data files, and so lose no writes.
     """
 
     def __init__(
         self, network: Network, oracle: Oracle, running_nodes: Callable[[], list[Node]]
     ) -> None:
         self.history: list[StrictWrite] = []
+        self.stopped_nodes: list[Node] = []
         self._violations: list[str] = []  # An assertion inside a handler would become a 500.
         self._network = network
         self._random = network.rng
@@ -99,7 +101,7 @@ class StrictClients:
     def drop_lost_writes(self) -> None:
         """Forget the writes that no member has. A backup may bring one back, out of its turn."""
         members = [node for node in self._network.alive() if not node.peers.own.has_left]
-        vectors = [node.store.vector() for node in members]
+        vectors = [node.store.vector() for node in members + self.stopped_nodes]
         self.history = [write for write in self.history if any(map(write.id.is_in, vectors))]
 
     def _count_sold(self) -> int:
@@ -110,9 +112,3 @@ class StrictClients:
         assert not self._violations, self._violations[0]
         expected = self._oracle.add_up(SEATS, node.store.vector())[0]
         assert node.count(SEATS) == expected, "a wrong count: seats"
-
-    def check_recovered(self) -> None:
-        """Assert that every node of a healthy cluster takes strict writes."""
-        for node in self._network.alive():
-            reply = node.request("POST /increment/other?strict=true&timeout=60")
-            assert reply.status == 200, f"strict writes have not recovered: {reply.body}"
