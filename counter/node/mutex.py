@@ -165,20 +165,20 @@ class StrictWrites:
         self._has_been_used = False
         self._worker = WorkerPool(runtime.threads, "mutex", 1, self._acquire)
 
-    def commit(self, write: Write, *, deadline: float, has_hung_up: Callable[[], bool]) -> Result:
+    def commit(self, write: Write, deadline: float, has_given_up: Callable[[], bool]) -> Result:
         """Wait for the token, and then do what Replicator.commit() does.
 
         Args:
             write: The changes to make.
             deadline: The monotonic time at which to stop waiting.
-            has_hung_up: Returns whether the caller has closed its connection.
+            has_given_up: Returns whether the caller has stopped waiting for a response.
 
         Raises:
             Rejected: The token did not come in time, a node that is needed for it is dead, the
-                caller has hung up, or the store has rejected the write. Nothing is changed.
+                caller has given up, or the store has rejected the write. Nothing is changed.
         """
         self._has_been_used = True
-        if result := self._try_commit(write, has_hung_up):
+        if result := self._try_commit(write, has_given_up):
             return result
 
         def is_wait_over() -> bool:
@@ -187,20 +187,20 @@ class StrictWrites:
 
         with self._mutex.wanted():
             while self._progress.wait_until(is_wait_over, deadline - self._clock.monotonic()):
-                if self._clock.monotonic() > deadline:
-                    break  # This node has been frozen, and has got the token only afterwards.
-                if result := self._try_commit(write, has_hung_up):
+                if result := self._try_commit(write, has_given_up):
                     return result
                 if obstacle := self._find_obstacle():
                     raise obstacle
         raise self._explain_timeout()
 
-    def _try_commit(self, write: Write, has_hung_up: Callable[[], bool]) -> Result | None:
+    def _try_commit(self, write: Write, has_given_up: Callable[[], bool]) -> Result | None:
+        if not self._may_write():
+            return None
         # A caller that has given up may have retried at another node, and got a rejection there.
-        if has_hung_up():
-            raise Rejected(Reason.PEERS_LATE, "the caller of this strict write has hung up")
+        if has_given_up():
+            raise Rejected(Reason.PEERS_LATE, "this strict write has got its turn too late; retry")
         with self._mutex.lock:
-            if not self._may_write():
+            if not self._may_write():  # The token may have just left.
                 return None
             return self._replicator.commit(write, now=self._clock.time())
 
@@ -315,9 +315,10 @@ class StrictWrites:
         """Return the missing seeds that a claim has to wait for, if the token needs a claim."""
         if self._mutex.is_held or self._find_peer(token.holder):
             return []
-        seeds = self._joiner.list_seeds_out_of_reach()
-        if seeds or token.epoch > 0:
-            return seeds
+        if seeds := self._joiner.list_seeds_out_of_reach():
+            return seeds  # This node may not have found the real cluster yet.
+        if token.epoch > 0:
+            return []  # The nodes that have passed on this token also know all the members.
 
         # Nodes that know of no token may all have lost their member lists, by restarting without a
         # data file or with a copy of one. A missing seed may then have the latest strict writes.

@@ -161,7 +161,7 @@ def test_a_write_whose_timeout_has_passed_during_a_hang_does_not_count(network, 
 
     network.spawn(waiting, hang_just_as_the_token_arrives)
     network.run(0.001)
-    assert sell(waiting, timeout_s=1).problem == "peers-late"
+    assert sell(waiting, timeout_s=1).status == 504
     assert waiting.count() == holder.count() == 1
 
 

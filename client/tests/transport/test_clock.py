@@ -5,6 +5,7 @@ import time
 import pytest
 from counter_client import (
     MayHaveCounted,
+    Refused,
 )
 from scripted_node import (
     COUNTED,
@@ -20,6 +21,17 @@ def test_client_with_a_wrong_clock_still_counts(shared_node, connect, shift_cloc
     assert [counters.increment(f"skew{seconds}") for _ in range(2)] == [1, 2]
     shift_clock(0)  # somebody has corrected the clock
     assert counters.increment(f"skew{seconds}") == 3
+
+
+def test_a_late_retry_from_a_machine_with_a_slow_clock_is_refused(
+    scripted_node, shared_node, connect, shift_clock, one_round
+):
+    """To that machine the key looks new, but the node knows that it is ten minutes old."""
+    shift_clock(-600)
+    with pytest.raises(MayHaveCounted) as first_attempt:
+        connect(scripted_node(CUT)).increment("late retry")
+    with pytest.raises(Refused, match="older than"):
+        connect(shared_node).increment("late retry", key=first_attempt.value.key)
 
 
 def test_a_write_that_may_have_counted_is_not_dated_anew_for_a_fast_node(scripted_node, connect):

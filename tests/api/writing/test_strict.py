@@ -100,6 +100,11 @@ def test_a_write_whose_caller_has_hung_up_does_not_count(node_and_caller, stall)
     assert node.count() == 0
 
 
+def test_a_timeout_of_0_lets_the_holder_write_without_waiting(node):
+    node.post("/increment?strict=true")
+    assert node.post("/increment?strict=true&timeout=0").json()["count"] == 2
+
+
 def test_a_caller_that_sends_its_next_request_early_has_not_hung_up(node_and_caller, stall):
     node, caller = node_and_caller
     caller.sendall(ORDER)
