@@ -1,21 +1,16 @@
-# Build the image from the project root:
+# The server and the `counter` command. docs/guides/containers.md covers Compose and Kubernetes.
+# Without either, run this from the project root on each machine, with the same secret:
 #
 #     docker build -f deploy/Dockerfile -t counter-server .
-#
-# Run it on each machine with the same secret (openssl rand -hex 32 > secret):
-#
-#     chmod 600 secret
-#     docker run --network host --user "$(id -u):65532" -v "$PWD/secret:/secret:ro" \
-#         counter-server --host :: --secret-file /secret --peers box1:8080,box2:8080,box3:8080
-#
-# To keep counts across a full cluster restart, add `-v counter:/data` before the image name and
-# `--data /data/counter.db` after it. Options can also be variables, as in -e COUNTER_PORT=9000.
+#     docker run --network host --user "$(id -u):65532" -v "$PWD/secret:/secret:ro" -v counter:/data \
+#         counter-server --host :: --secret-file /secret --data /data/counter.db \
+#         --peers box1:8080,box2:8080,box3:8080
 
 FROM python:3.13.18-slim-bookworm
 
 COPY . /src
 # tzdata is for --time-zone.
-RUN pip install --no-cache-dir --root-user-action=ignore /src tzdata && rm -rf /src
+RUN pip install --no-cache-dir --root-user-action=ignore /src /src/client tzdata && rm -rf /src
 
 # Run unprivileged. /data is group-writable so that any --user in this group can use a new volume.
 RUN install -d -m 0770 -g 65532 /data

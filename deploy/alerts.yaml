@@ -4,6 +4,7 @@
 #     rule_files: [alerts.yaml]
 #     scrape_configs:
 #       - job_name: counter  # the rules depend on this name
+#         scrape_interval: 15s
 #         static_configs: [{targets: ["box1:8080", "box2:8080", "box3:8080"]}]
 #         # If the nodes use TLS:
 #         scheme: https
@@ -11,6 +12,7 @@
 
 groups:
   - name: counter
+    interval: 15s
     rules:
       - alert: CounterNodeDown
         expr: up{job="counter"} == 0
@@ -41,6 +43,21 @@ groups:
             {{ $labels.address }} is dead, which blocks fresh reads and erasure.
             Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
 
+      # A dead node is urgent if requests need it. Those get 504, or 202 if they lack a copy.
+      # A series begins with its first error, which rate() alone would miss.
+      - alert: CounterPeerBlocksRequests
+        expr: >
+          max by (job, address) (counter_peer_dead_seconds) > 30
+          and on (job) (
+          rate(counter_http_requests_total{status=~"202|504"}[2m]) > 0
+          or counter_http_requests_total{status=~"202|504"}
+          unless counter_http_requests_total offset 2m)
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Requests are failing because {{ $labels.address }} is dead.
+            Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
+
       # The number falls whenever the peer confirms anything.
       - alert: CounterIncrementsUnconfirmed
         expr: >
@@ -58,19 +75,23 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} keeps failing to sync with a live peer."}
 
+      # Any restart causes a few 409s, for syncs that were meant for the previous process.
       - alert: CounterMessagesRefused
-        expr: increase(counter_http_requests_total{route=~"/internal/.*", status=~"4.."}[5m]) > 0
+        expr: >
+          increase(
+          counter_http_requests_total{route=~"/internal/.*", status=~"4..", status!="409"}[5m]) > 0
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is rejecting peer requests."}
 
-      # A series begins with its first error, which rate() alone would miss.
+      # One 500 or 507 is enough. A 503 has to persist, because any restart causes a few.
       - alert: CounterRequestsFail
         expr: >
           sum by (job, instance, status) (
-          rate(counter_http_requests_total{route!="/readyz", status=~"500|503|507"}[5m]) > 0
-          or counter_http_requests_total{route!="/readyz", status=~"500|503|507"}
+          rate(counter_http_requests_total{route!="/readyz", status="503"}[2m]) > 0
+          or rate(counter_http_requests_total{status=~"500|507"}[5m]) > 0
+          or counter_http_requests_total{status=~"500|507"}
           unless counter_http_requests_total offset 5m)
-        for: 1m
+        for: 3m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is returning {{ $labels.status }}."}
 

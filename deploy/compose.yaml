@@ -1,7 +1,4 @@
-# Three nodes on one machine, at localhost:8080, 8081 and 8082. From the project root:
-#
-#     openssl rand -hex 32 > deploy/secret && chmod 600 deploy/secret
-#     OWNER=$(id -u) docker compose -f deploy/compose.yaml up --build
+# Three nodes on one machine, at localhost:8080, 8081 and 8082. See docs/guides/containers.md.
 
 name: counter
 
@@ -12,6 +9,7 @@ x-node: &node
   image: counter-server
   environment:
     COUNTER_HOST: "::"
+    COUNTER_DATA: /data/counter.db
     COUNTER_SECRET_FILE: /run/secrets/counter
     COUNTER_PEERS: node1:8080,node2:8080,node3:8080
   # The mounted secret keeps its owner and mode from the host.
@@ -28,12 +26,20 @@ services:
   node1:
     <<: *node
     ports: ["127.0.0.1:8080:8080"]
+    volumes: ["data1:/data"]
   node2:
     <<: *node
     ports: ["127.0.0.1:8081:8080"]
+    volumes: ["data2:/data"]
   node3:
     <<: *node
     ports: ["127.0.0.1:8082:8080"]
+    volumes: ["data3:/data"]
+
+volumes:
+  data1:
+  data2:
+  data3:
 
 secrets:
   counter:

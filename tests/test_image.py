@@ -55,6 +55,8 @@ def test_a_container_is_healthy_and_its_volume_keeps_the_counts(image, name, sta
     wait_until(lambda: first.client.get("/readyz").ok)
     assert first.client.post("/increment").json()["count"] == 1
     assert first.client.get("/", headers={"Accept": "text/html"}).ok
+    servers = f"--servers={first.client.address}"
+    assert run_program("podman", "exec", name, "counter", "get", "default", servers) == "1\n"
     run_program("podman", "healthcheck", "run", name)
 
     run_program("podman", "stop", "--time=60", name)

@@ -1,8 +1,4 @@
-# Three in-memory nodes. Push the image to a registry that your cluster can pull from, then:
-#
-#     openssl rand -hex 32 > secret
-#     kubectl create secret generic counter --from-file=secret
-#     kubectl apply -k deploy/kubernetes/base
+# Three nodes, each with a volume. See docs/guides/containers.md.
 
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
