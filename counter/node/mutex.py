@@ -322,9 +322,7 @@ class StrictWrites:
 
         # Nodes that know of no token may all have lost their member lists, by restarting without a
         # data file or with a copy of one. A missing seed may then have the latest strict writes.
-        # A seed that is in the member list needs no such care: it is a peer, or it has left.
-        listed = {self._peers.own.address, *(peer.address for peer in self._peers.listed())}
-        return [address for address in self._cluster.seeds.missing() if address not in listed]
+        return self._joiner.list_unknown_seeds()
 
 
 def _out_of_reach(address: str, advice: str) -> Rejected:

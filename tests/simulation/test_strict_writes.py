@@ -355,6 +355,17 @@ def test_a_seed_that_has_left_does_not_delay_the_first_claim(network, trio):
     assert sell(node).status == 200
 
 
+def test_a_node_that_began_empty_does_not_wait_for_a_seed_that_has_left(network, trio):
+    network.shut_down("h1:1")
+    network.cut_links |= both_ways("h4:1", "h2:1")
+    node = network.start("h4:1", ["h1:1", "h2:1"])
+    network.wait_until(node.has_joined, timeout_s=60)
+    network.heal()
+    network.wait_until(network.is_healthy)
+    assert sell(node).status == 200
+    assert node.request("GET /count/a?fresh=true").status == 200
+
+
 def test_a_claim_does_not_overlook_a_holder_that_has_only_just_joined(network, trio):
     """The third node hears of the token in a sync, before any heartbeat has listed the new node."""
     holder = make_holder(trio[0])
