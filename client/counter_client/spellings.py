@@ -4,12 +4,15 @@
 writes "org%3A7" instead, which to the nodes is another counter. A read must not overlook that one.
 """
 
+import logging
 import re
 from collections import Counter
 from collections.abc import Iterable
 from urllib.parse import unquote
 
 from .names import escape_name, strip_window
+
+log = logging.getLogger("counter_client")
 
 ENCODABLE = re.compile(r"[^A-Za-z0-9._-]")  # No common encoder changes the other characters.
 ADVICE = 'see "Merge two spellings of a customer" in docs/runbook.md'
@@ -49,12 +52,21 @@ def list_other_beginnings(customer: str) -> list[str]:
 
 
 def require_usual_spelling(customer: str, names: Iterable[str]) -> None:
-    """Raise ValueError if one of some counters is the customer's, but spells it in another way."""
+    """Raise ValueError if one of some counters is the customer's, but spells it in another way.
+
+    A spelling that `Meter` itself could have written gets only a warning. "Bolt+Ltd" may be how Java
+    encodes "Bolt Ltd", but it may also be a customer in its own right.
+    """
     usual = escape_segment(customer)
     for name in names:
         spelling = _customer_segment(name)
-        if spelling != usual and customer in _list_meanings(spelling):
+        if spelling == usual or customer not in _list_meanings(spelling):
+            continue
+        if spelling != escape_segment(_unescape(spelling)):
             raise ValueError(f"{name} spells the customer {usual} differently; {ADVICE}")
+        log.warning(
+            "%s counts for another customer than %s; if that is wrong, %s", name, usual, ADVICE
+        )
 
 
 def require_one_spelling_each(names: Iterable[str]) -> None:

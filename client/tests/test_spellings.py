@@ -45,7 +45,8 @@ def test_a_read_of_one_customer_fails_if_another_spelling_has_usage(meter, count
     spellings = {
         "org:7": "org%3A7",
         "ann+shop@example.org": quote("ann+shop@example.org"),
-        "Bolt Ltd": quote_plus("Bolt Ltd"),
+        "Bolt Ltd": quote("Bolt Ltd"),
+        "Zoë Ltd": quote_plus("Zoë Ltd"),
         "Zoë": quote("Zoë"),
         "a/b": "a%2fb",
         "it's (new)": "it's%20(new)",
@@ -69,19 +70,30 @@ def test_a_customer_that_needs_no_encoding_or_only_the_usual_one_costs_no_search
     assert list_other_beginnings("org/7") == ["org%2f"]
 
 
-@pytest.mark.parametrize("second_spelling", ["Bolt Ltd", "Bolt+Ltd"])
-def test_an_invoice_is_right_with_one_spelling_and_fails_with_two(meter, counters, second_spelling):
+def test_an_invoice_is_right_with_one_spelling_and_fails_with_two(meter, counters):
     record_as(counters, "Bolt%20Ltd")
     assert meter.usage(at=NOW) == {("Bolt Ltd", "small"): 100}
     assert meter.active_users(at=NOW) == {"Bolt Ltd": 1}
 
-    record_as(counters, second_spelling)
+    record_as(counters, "Bolt Ltd")
     with pytest.raises(ValueError, match="spells the customer"):
         meter.usage(at=NOW)
     with pytest.raises(ValueError, match="spells the customer"):
         meter.late_usage({}, at=NOW)
     with pytest.raises(ValueError, match="spells the customer"):
         meter.active_users(at=NOW)
+
+
+def test_a_customer_with_a_plus_does_not_stop_the_one_with_a_space(meter, caplog):
+    for customer, amount in ("Bolt Ltd", 20), ("Bolt+Ltd", 300):
+        meter.record("event-1", customer, amount, time=NOW, dimensions={"model": "a"}, user="ann")
+        meter.add_credit("payment-1", customer, amount, time=NOW)
+
+    assert meter.usage(at=NOW) == {("Bolt Ltd", "a"): 20, ("Bolt+Ltd", "a"): 300}
+    assert meter.usage("Bolt Ltd", at=NOW) == {("Bolt Ltd", "a"): 20}
+    assert meter.active_users(at=NOW) == {"Bolt Ltd": 1, "Bolt+Ltd": 1}
+    assert meter.spend_credit("order-1", "Bolt Ltd", 5, time=NOW) == 15
+    assert "tokens/Bolt+Ltd/a@1mo counts for another customer than Bolt Ltd" in caplog.text
 
 
 def test_the_spellings_of_a_dimension_are_added_up(meter, counters):
@@ -97,12 +109,11 @@ def test_erasing_a_customer_erases_every_spelling(meter, counters):
     assert {name.split("/")[1] for name, _ in counters.counts()} == {"org%3A8"}
 
 
-def test_erasing_a_customer_names_a_spelling_that_may_be_another_customer(meter, counters):
+def test_erasing_a_customer_names_a_spelling_that_may_be_another_customer(meter, counters, caplog):
     record_as(counters, "Bolt+Ltd")
-    with pytest.raises(ValueError, match=re.escape("meters/Bolt+Ltd/")):
-        meter.erase_customer("Bolt Ltd")
-    meter.erase_customer("Bolt+Ltd")
     meter.erase_customer("Bolt Ltd")
+    assert "meters/Bolt+Ltd/" in caplog.text
+    assert meter.balance("Bolt+Ltd") == -100
 
 
 def test_the_encoder_of_the_javascript_example_agrees_with_the_client():
