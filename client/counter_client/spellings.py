@@ -54,8 +54,8 @@ def list_other_beginnings(customer: str) -> list[str]:
 def require_usual_spelling(customer: str, names: Iterable[str]) -> None:
     """Raise ValueError if one of some counters is the customer's, but spells it in another way.
 
-    A spelling that `Meter` itself could have written gets only a warning. "Bolt+Ltd" may be how Java
-    encodes "Bolt Ltd", but it may also be a customer in its own right.
+    A spelling that `Meter` itself could have written gets only a warning. "Bolt+Ltd" may be how
+    Java encodes "Bolt Ltd", but it may also be a customer in its own right.
     """
     usual = escape_segment(customer)
     for name in names:

@@ -310,10 +310,11 @@ def test_new_dimension_does_not_make_invoiced_usage_late(counters, meter):
     assert meter.late_usage(before.usage(at=NOW), at=NOW) == {}
 
 
-def test_a_forgotten_period_is_an_error_instead_of_an_empty_invoice(counters):
-    Meter(counters, "calls", period="1d").record("daily", "acme", 12, time=NOW)
-    with pytest.raises(ValueError, match="calls/acme/@1d"):
-        Meter(counters, "calls").usage(at=NOW)
+def test_a_balance_can_include_the_latest_payment_at_any_node(shared_cluster, connect):
+    first, second, _ = [Meter(connect(url), "jobs", durable=False) for url in shared_cluster]
+    for payment in range(1, 21):
+        first.add_credit(payment, "fresh balance", 1, time=NOW)
+        assert second.balance("fresh balance", fresh=True) == payment
 
 
 def test_a_customers_token_cannot_make_a_partial_invoice(connect, tmp_path):

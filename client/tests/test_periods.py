@@ -1,0 +1,72 @@
+"""After a change of a meter's `period`, every read is right or raises."""
+
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from counter_client import Meter
+
+NOW = datetime.now(timezone.utc)
+LAST_DAY = NOW.replace(day=1, hour=12) - timedelta(days=1)  # of last month
+FIRST_DAY = LAST_DAY.replace(day=1)
+LAST_MONTH = f"{LAST_DAY:%Y-%m}"
+
+
+@pytest.fixture
+def meter(counter_node, connect):
+    """A function that returns the same meter with some period."""
+    counters = connect(counter_node)
+    return lambda period: Meter(counters, "calls", period=period, durable=False)
+
+
+def test_a_change_on_the_first_keeps_last_months_invoice(meter):
+    meter("1mo").record(1, "acme", 900, time=NOW, at=LAST_DAY, user="alice")
+    daily = meter("1d")
+    daily.record(2, "acme", 5, time=NOW, user="bob")
+
+    assert daily.usage(at=LAST_MONTH) == daily.usage("acme", at=LAST_MONTH) == {("acme",): 900}
+    assert daily.active_users(at=LAST_MONTH) == {"acme": 1}
+    assert daily.usage(at=NOW) == meter("1mo").usage(at=NOW) == {("acme",): 5}
+
+
+@pytest.mark.parametrize("period", ["1mo", "1d"])
+def test_a_month_in_which_the_period_has_changed_adds_up_both_parts(meter, period):
+    meter("1mo").record(1, "acme", 900, time=NOW, at=FIRST_DAY, user="alice")
+    meter("1d").record(2, "acme", 100, time=NOW, at=LAST_DAY, user="alice")
+
+    assert meter(period).usage(at=LAST_MONTH) == {("acme",): 1000}
+    assert meter(period).late_usage({("acme",): 900}, at=LAST_MONTH) == {("acme",): 100}
+    with pytest.raises(ValueError, match="acme has users under both"):
+        meter(period).active_users(at=LAST_MONTH)
+
+
+def test_a_day_of_a_month_that_was_counted_as_a_whole_is_an_error(meter):
+    meter("1mo").record(1, "acme", 900, time=NOW, at=FIRST_DAY, user="alice")
+    for read in meter("1d").usage, meter("1d").active_users:
+        with pytest.raises(ValueError, match="partly outside this period"):
+            read(at=FIRST_DAY)
+
+
+def test_a_period_whose_shorter_windows_have_expired_is_an_error(meter):
+    meter("1h").record(1, "acme", 1, time=NOW)
+    with pytest.raises(ValueError, match="expired"):
+        meter("1mo").usage(at=LAST_MONTH)
+
+
+def test_another_spelling_of_the_same_period_counts_nothing_twice(meter):
+    meter("1d").record(1, "acme", 7, time=NOW, user="alice")
+    assert meter("24h").usage(at=NOW) == {("acme",): 7}
+    assert meter("24h").active_users(at=NOW) == {"acme": 1}
+    assert meter("24h").record(2, "acme", 1, time=NOW, thresholds=[9]).total == 8
+
+
+def test_a_monthly_threshold_includes_the_days_before_the_change(meter):
+    meter("1d").record(1, "acme", 900, time=NOW, at=FIRST_DAY)
+    result = meter("1mo").record(2, "acme", 200, time=NOW, at=LAST_DAY, thresholds=[1000])
+    assert (result.total, result.crossed) == (1100, [1000])
+
+
+def test_a_daily_threshold_is_an_error_while_the_days_total_is_unknown(meter):
+    meter("1mo").record(1, "acme", 900, time=NOW, at=LAST_DAY)
+    with pytest.raises(ValueError, match="the event has counted"):
+        meter("1d").record(2, "acme", 200, time=NOW, at=LAST_DAY, thresholds=[1000])
+    assert meter("1d").usage(at=LAST_MONTH) == {("acme",): 1100}
