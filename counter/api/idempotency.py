@@ -27,6 +27,7 @@ from counter.node.node import Node
 from counter.store.operations import Entry, Write
 
 KEY_HEADER = "idempotency-key"
+KNOWN_HEADERS = (KEY_HEADER, "idempotency-ttl", "idempotency-time")
 VALID_KEY = re.compile("[!-~]{1,255}")
 MIN_TTL_S = 60
 MAX_TTL_S = 40 * DAY_S
@@ -43,6 +44,7 @@ Description = tuple[str, int, str, int]
 def with_key(node: Node, request: Request, write: Write) -> Write:
     """Return a write together with the request's idempotency key, if any. Raises Invalid."""
     headers = request.http.headers
+    _refuse_misspelled_headers(headers)
     if KEY_HEADER not in headers or not write.entries:
         return write
 
@@ -76,6 +78,7 @@ def parse_public_key(request: Request) -> IdempotencyKey | None:
     applies to a single counter, and never matches the key of a caller that may write.
     """
     headers = request.http.headers
+    _refuse_misspelled_headers(headers)
     if KEY_HEADER not in headers:
         return None
 
@@ -95,6 +98,15 @@ def check_sent_at(key: IdempotencyKey, now: float) -> None:
     if key.sent_at and key.sent_at > now + MAX_AHEAD_S:
         detail = "Idempotency-Time is in the future"
         raise Rejected(Reason.TIME_IN_FUTURE, detail, time=round(now, 3))
+
+
+def _refuse_misspelled_headers(headers: dict[str, str]) -> None:
+    """Raise Invalid for a header such as X-Idempotency-Key, whose retries would count twice."""
+    for name, value in headers.items():
+        # Some clients send one key under both names. But a proxy may have added a key of its own.
+        if "idempoten" in name and name not in KNOWN_HEADERS and value != headers.get(KEY_HEADER):
+            advice = "use Idempotency-Key, with Idempotency-TTL and Idempotency-Time if needed"
+            raise Invalid(f"the header {name} would not make a retry safe; {advice}")
 
 
 def _rank_entries(entries: list[Entry], descriptions: list[Description]) -> list[int]:

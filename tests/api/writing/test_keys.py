@@ -273,3 +273,25 @@ def test_two_requests_that_share_48_bits_of_a_digest_are_told_apart(node):
     headers = {"Idempotency-Key": "k"}
     assert node.post("/increment/a?amount=227833018355471", headers=headers).ok
     assert node.post("/increment/a?amount=201734119890789", headers=headers).status_code == 422
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"X-Idempotency-Key": "order-1"},
+        {"Idempotence-Key": "order-1"},
+        {"X-Idempotency-Key": "order-1", "Idempotency-Key": "added-by-a-proxy"},
+        {"Idempotency-Key": "order-1", "X-Idempotency-TTL": "86400"},
+    ],
+)
+def test_a_write_with_a_misspelled_idempotency_header_is_refused(node, headers):
+    single = node.post("/increment", headers=headers)
+    batch = node.post("/increments", json={"default": 1}, headers=headers)
+    assert single.status_code == batch.status_code == 400
+    assert "use Idempotency-Key" in single.json()["detail"]
+    assert node.count() == 0
+
+
+def test_a_key_may_be_sent_under_both_names(node):
+    headers = {"X-Idempotency-Key": "order-1", "Idempotency-Key": "order-1"}
+    assert [node.post("/increment", headers=headers).json()["count"] for _ in range(2)] == [1, 1]
