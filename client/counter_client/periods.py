@@ -77,7 +77,7 @@ def read_if_changed(
 
 
 def _list_widths(counters: Counters, prefix: str, selection: ReportOptions) -> set[str]:
-    """Return the widths, such as "1d", of the counters that fit a selection apart from its width."""
+    """Return the widths, such as "1d", of the selected counters, ignoring `window`."""
     options = selection.copy()
     wants_unique = is_unique(options.pop("window") or "")
     groups = [name for name, _count in counters.counts(prefix, **options, by=1)]  # one per width
