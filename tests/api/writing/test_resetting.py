@@ -16,3 +16,17 @@ def test_full_node_can_reset_and_delete(start_node):
     assert node.post("/reset/a").ok
     assert node.delete("/count/b").ok
     assert node.post("/increments", json={"c": 1, "d": 1}).ok
+
+
+@pytest.mark.parametrize(
+    "method, path", [("DELETE", "/count/visits"), ("POST", "/reset/visits?to=5")]
+)
+def test_a_name_without_its_window_gets_a_hint(node, method, path):
+    node.post("/increment/visits@1d")
+    hint = node.request(method, path).json()["hint"]
+    assert hint == "there is no counter visits; did you mean visits@1d?"
+
+
+def test_deleting_a_counter_that_exists_beside_a_windowed_one_gets_no_hint(node):
+    node.post("/increments", json={"visits": 1, "visits@1d": 1})
+    assert "hint" not in node.delete("/count/visits").json()
