@@ -44,7 +44,9 @@ def test_the_limit_that_lasts_longest_is_reported(clock, node, batch, name, retr
 
 def test_waiting_cannot_help_a_batch_for_a_given_time(clock, node):
     post(node, {"b@1d": 1})
-    assert "Retry-After" not in post(node, {"b@1d": {"max": 1}}, "?at=2027-01-15").headers
+    response = post(node, {"b@1d": {"max": 1}}, "?at=2027-01-15")
+    assert response.status_code == 409
+    assert "Retry-After" not in response.headers
 
 
 def test_a_bound_covers_every_spelling_of_its_counter(clock, node):

@@ -38,12 +38,21 @@ def test_a_batch_names_the_limit_that_it_hits(counters):
     assert (caught.value.name, caught.value.count, caught.value.retry_after) == ("both/user", 1, 0)
 
 
-def test_the_command_has_all_three(run):
-    assert run("incr", "all/a/x@12mo:unique", "--member", "alice").stdout == "1\n"
-    batch = json.dumps({"all/b/x@12mo:unique": "alice", "all/limit": {"max": 1}})
-    assert json.loads(run("batch", batch).stdout) == {"all/b/x@12mo:unique": 1, "all/limit": 1}
-    assert run("batch", batch) == (1, "", "counter: all/limit: 2 would violate max=1\n")
-    assert run("ls", "--match", "all/*/x", "--by", 3).stdout == "all/*/x@12mo:unique\t1\n"
+def test_the_command_adds_members_and_counts_them_once_in_a_group(run):
+    assert run("incr", "grouped/a/x@12mo:unique", "--member", "alice").stdout == "1\n"
+    batch = json.dumps({"grouped/b/x@12mo:unique": "alice"})
+    assert json.loads(run("batch", batch).stdout) == {"grouped/b/x@12mo:unique": 1}
+    listing = run("ls", "--match", "grouped/*/x", "--by", 3)
+    assert listing.stdout == "grouped/*/x@12mo:unique\t1\n"
+
+
+def test_the_command_names_the_limit_that_a_batch_hits(run):
+    batch = json.dumps({"limited/users@12mo:unique": "alice", "limited/seats": {"max": 1}})
+    assert json.loads(run("batch", batch).stdout) == {
+        "limited/users@12mo:unique": 1,
+        "limited/seats": 1,
+    }
+    assert run("batch", batch) == (1, "", "counter: limited/seats: 2 would violate max=1\n")
 
 
 def test_an_export_says_that_it_lacks_the_members(run, tmp_path):
