@@ -12,20 +12,25 @@ VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from it
 IGNORED = "addresses in --ignore"
 
 FEED = re.compile(r"/(feed|rss|atom)/?(\?|$)|[?&](feed|flav|format)=(rss|atom)")
-ASSET = re.compile(
-    r"\.(css|m?js|map|json|xml|txt|webmanifest|wasm|ico|png|jpe?g|gif|svg|webp|avif|woff2?|ttf|otf"
-    r"|eot|mp[34]|webm|ogg|swf|pdf|zip|t?gz|bz2|xz|jar|deb|rpm|exe|dmg)$|^/(api|wp-json)/"
+API = re.compile(r"/(api|wp-json)/")
+# A path with an extension is a file, unless that extension is one of a page or of a domain name.
+FILE = re.compile(
+    r"""
+    / [^/@][^/]* \.                                    # not a user's page, such as /@john.doe
+    (?! ([sx]?html?|php\d?|aspx?|jsp|cfm|cgi|pl|do | com|org|net|io|dev) $)
+    (\d?[a-z]{1,4}\d? | webmanifest | torrent) $       # such as .apk, .7z and .mp3, but not /v1.2
+    """,
+    re.VERBOSE,
 )
-# A page such as /blog/tags/node.js, which is named after a topic and only looks like a script.
-SCRIPT_LIKE_TOPIC = re.compile(
+# A page that is named after a topic may look like anything: /tag/phpmyadmin/, /blog/tags/node.js.
+TOPIC = re.compile(
     r"(/(?!_|js/|static/|assets/)[\w-]+){0,2}/(tags?|tagged|topics?|category|categories|wiki)"
-    r"/[^/]+\.js"
+    r"/([^/]+\.js|[^/]+/)"
 )
 # What scanners look for. A site that serves its application at every path responds with 200.
 PROBE = re.compile(
     r"""
     ^/\. | /\.(env|git|svn|hg|aws|ssh|ds_store|htaccess|vscode)\b    # hidden files
-    | ^/[^/]+\.(env|sql|bak|old|ini|ya?ml|log|pem)$                  # forgotten files
     | /(wp-admin|wp-includes|phpmyadmin|vendor/phpunit)/
     | /(wp-login|wp-config|xmlrpc|phpinfo)\.php
     """,
@@ -81,7 +86,8 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
         raise SkippedLine("images, scripts, feeds, downloads, API calls, redirects and errors")
     if request.agent is not None and ROBOT.search(request.agent):
         raise SkippedLine("robots")
-    if PROBE.search(unquote(path_of(request.url)).lower()):
+    path = normalize_path(request.url)
+    if PROBE.search(path) and not TOPIC.fullmatch(path):
         raise SkippedLine("paths that scanners try, such as /.env")
     if request.is_prefetch or ROUTER_DATA.search(request.url):
         raise SkippedLine("prefetches")
@@ -99,13 +105,18 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
 
 def is_page(request: LogEntry) -> bool:
     """Return True for /blog/, /about.html and /@a.b, but not for /favicon.ico or /?feed=rss2."""
-    path = path_of(request.url).lower()
-    if not path.startswith("/") or FEED.search(request.url):
+    path = normalize_path(request.url)
+    if not path.startswith("/") or API.match(path) or FEED.search(request.url):
         return False
 
     if request.content_type and "html" not in request.content_type:
         return False
-    return ASSET.search(path) is None or SCRIPT_LIKE_TOPIC.fullmatch(path) is not None
+    return FILE.search(path) is None or TOPIC.fullmatch(path) is not None
+
+
+def normalize_path(url: str) -> str:
+    """Return a URL's path as web servers see it: "/wp-json/" for "//WP-JSON/?a=1"."""
+    return re.sub("//+", "/", unquote(path_of(url)).lower())
 
 
 def path_of(url: str) -> str:

@@ -27,7 +27,9 @@ PATHS = {
     "/myindex.html": "myindex.html",
     "/tags/node.js": "tags/node.js",
     "/tags/.net": "tags/.net",
-    "/blog/console.log": "blog/console.log",
+    "/tag/phpmyadmin/": "tag/phpmyadmin",
+    "/blog/asp.net": "blog/asp.net",
+    "/forum/view.php": "forum/view.php",
     "/v1.2": "v1.2",
     "/@john.doe#about": "%40john.doe",
     "/@alice/": "%40alice",
@@ -145,6 +147,13 @@ def test_only_pages_that_were_served_are_views():
     ["/.env", "/app/.git/config", "/%2eenv", "/wp-login.php", "/blog/wp-admin/", "/backup.sql"],
 )
 def test_a_scanner_is_no_visitor_although_the_site_serves_every_path(path):
+    assert find_names(log_line(path)) == []
+
+
+@pytest.mark.parametrize(
+    "path", ["/app.apk", "/a.7z", "/files/Report.DOCX", "/f.woff2", "/logo@2x.png", "//wp-json/"]
+)
+def test_a_download_or_an_api_call_is_no_view(path):
     assert find_names(log_line(path)) == []
 
 
