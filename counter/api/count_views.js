@@ -2,6 +2,7 @@
 // wherever the file was loaded from. The script tag may have these attributes:
 //
 //   data-query="p,page_id"   the query parameters that name a page
+//   data-site="docs"         keep this site apart from others, as in views/site:docs/about@1d
 //   data-visitors            also count unique visitors
 //   data-server="URL"        where to send the counts, if you host a copy of this file yourself
 //
@@ -26,6 +27,7 @@
   const script = document.currentScript ?? document.querySelector('script[src*="count_views.js"]');
   const server = findServer();
   const pageParameters = script?.dataset.query?.match(/[^,\s]+/g) ?? [];
+  const site = findSitePrefix();
   let lastCountedPage = null;
   let pendingRoute = null; // {page, timer} for a route that may still turn out to be a redirect
 
@@ -114,7 +116,7 @@
     try {
       localStorage.counterVisitor ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
       const body = new URLSearchParams({ member: localStorage.counterVisitor });
-      increment("visitors/all@1d:unique", body);
+      increment(encodeURIComponent(`visitors/${site}all@1d:unique`), body);
     } catch {
       // The browser forbids local storage, so this visitor is not counted.
     }
@@ -135,6 +137,13 @@
     if (script?.dataset.server) return trimSlashes(script.dataset.server);
     if (script?.src?.startsWith("http")) return trimSlashes(new URL(".", script.src).href);
     return null;
+  }
+
+  // Returns "site:docs/" for data-site="docs", or an empty string if the tag names no site.
+  function findSitePrefix() {
+    const name = script?.dataset.site;
+    if (!name) return "";
+    return `site:${name.replace(NEEDS_ESCAPING, encodeURIComponent).replaceAll("/", "%2F")}/`;
   }
 
   function isRobot() {
@@ -191,8 +200,8 @@
   // Returns the URL-encoded name of a daily counter, such as "views/about@1d".
   function dailyName(prefix, text) {
     const escaped = text.replace(NEEDS_ESCAPING, encodeURIComponent);
-    const shortened = truncate(escaped, MAX_TEXT_BYTES);
-    return encodeURIComponent(`${prefix}/${trimSlashes(shortened)}@1d`);
+    const shortened = truncate(escaped, MAX_TEXT_BYTES - new TextEncoder().encode(site).length);
+    return encodeURIComponent(`${prefix}/${site}${trimSlashes(shortened)}@1d`);
   }
 
   // Returns a text without its trailing slashes.

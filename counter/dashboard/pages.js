@@ -2,9 +2,9 @@
 
 import {ApiError, DEFAULT_NAME, NOT_FOUND} from "dashboard/api.js";
 import {createPage, createTile, formatTitle, hasList} from "dashboard/cards.js";
-import {styled} from "dashboard/dom.js";
+import {create, styled} from "dashboard/dom.js";
 import {formatName} from "dashboard/format.js";
-import {Group, loadGroups, loadSplits} from "dashboard/groups.js";
+import {Group, loadGroups, loadSites, loadSplits} from "dashboard/groups.js";
 import {Period} from "dashboard/periods.js";
 import {loadReport} from "dashboard/report.js";
 import {createLink, createPageLink} from "dashboard/view.js";
@@ -51,16 +51,30 @@ async function loadOverview(get, view, permissions) {
   const isOnePlainCounter = groups.length === 1 && firstGroup.isCounter && !firstGroup.width;
   if (isOnePlainCounter) return loadPage(get, view, firstGroup, permissions);
 
-  const period = await loadPeriod(get, view, groups);
+  const [period, sites] = await Promise.all([loadPeriod(get, view, groups), loadSites(get)]);
   const loadTileReport = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
   const reports = await Promise.all(groups.map(loadTileReport));
 
   // Each meter has its own tile, which the bookkeeping would only repeat.
   const shownReports = view.filter ? reports : reports.filter(report => !isBookkeeping(report));
   const elements = [styled("div", "tiles", ...createOrderedTiles(shownReports))];
+  if (sites.length > 0) elements.unshift(createSiteChoice(sites, view.filter));
   if (shownReports.length < reports.length) elements.push(createBookkeepingLink());
   if (hasMore) elements.push(createShowMore(view, TILE_LIMITS));
   return {period: reports.some(followsPeriod) ? period : null, elements};
+}
+
+/** Return the links that filter the overview down to one site. */
+function createSiteChoice(sites, chosenFilter) {
+  const createChoice = (filter, label) => {
+    const link = createPageLink({filter}, label);
+    link.ariaCurrent = filter === chosenFilter;
+    return link;
+  };
+
+  const links = sites.map(site => createChoice(`*/site:${site}/*`, formatName(site)));
+  const attributes = {className: "segmented sites", ariaLabel: "Site"};
+  return create("nav", attributes, createChoice("", "All sites"), ...links);
 }
 
 function isBookkeeping({group, isListOnly}) {

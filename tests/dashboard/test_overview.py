@@ -158,3 +158,16 @@ def test_first_visit_shows_a_live_count_and_its_command(page, node, axe):
     assert page.read_all(".chart") == []
     assert node.count() == 3
     page.check_layouts(axe)
+
+
+def test_each_site_can_be_shown_alone(page, noon, node, axe):
+    views = {"views/site:blog/@1d": 5, "views/site:blog/about@1d": 2, "views/site:docs/about@1d": 1}
+    node.post("/increments", json={**views, "referrers/site:blog/bing.com@1d": 3})
+    page.open(node)
+    wait_until(lambda: page.read_totals() == {"views": "8", "referrers": "3"})
+    assert page.read_all(".sites a") == ["All sites", "blog", "docs"]
+
+    page.click(".sites a", "blog")
+    wait_until(lambda: page.read_totals() == {"views/site:blog": "7", "referrers/site:blog": "3"})
+    page.wait_for_rows("/ 5", "about 2", "bing.com 3")
+    page.check_layouts(axe)

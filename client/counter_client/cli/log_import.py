@@ -16,7 +16,7 @@ from ..values import AnyRow, Row, batches
 from .base import Command, main
 from .log_formats import read_logs
 from .log_tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
-from .log_views import SiteOptions, site_name
+from .log_views import SITE_MARKER, SiteOptions, site_name
 from .output import (
     NOTHING_IMPORTED,
     ExitStatus,
@@ -44,6 +44,7 @@ HOW_TO_REPLACE = "an import never adds to a day; to replace one, give all its lo
 @main.command("import-log", cls=Command)
 @click.argument("logs", nargs=-1, type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--site", multiple=True, metavar="HOST,...", help="Your site's host names.")
+@click.option("--data-site", default="", metavar="NAME", help="The script tag's data-site, if any.")
 @click.option("--query", multiple=True, metavar="NAME,...", help="Parameters that name a page.")
 @click.option("--ignore", multiple=True, metavar="ADDRESS,...", help="IPs or networks to omit.")
 @click.option("--replace", is_flag=True, help="Replace the days that have views, as a whole.")
@@ -54,6 +55,7 @@ def import_log(
     counters: Counters,
     logs: tuple[str, ...],
     site: tuple[str, ...],
+    data_site: str,
     query: tuple[str, ...],
     ignore: tuple[str, ...],
     replace: bool,
@@ -66,14 +68,14 @@ def import_log(
     that already have views are skipped, so give all logs in one run. An interrupted import can
     be run again.
     """
-    options = parse_site_options(site, query, ignore)
+    options = parse_site_options(data_site, site, query, ignore)
     if replace and not options.hosts:
         raise click.UsageError("--replace needs --site, or it would erase the days' referrers")
     if replace and not logs and not (yes or dry_run):
         raise click.UsageError("--replace cannot ask while it reads standard input; add --yes")
 
     tally = tally_logs(counters, logs or ("-",), options)
-    stored = read_stored_counts(counters, since=min(tally.days))
+    stored = read_stored_counts(counters, options, since=min(tally.days))
     if replace:
         days = choose_days_to_replace(tally, stored, needs_confirmation=not (yes or dry_run))
     else:
@@ -89,7 +91,7 @@ def import_log(
 
 
 def parse_site_options(
-    site: tuple[str, ...], query: tuple[str, ...], ignore: tuple[str, ...]
+    name: str, site: tuple[str, ...], query: tuple[str, ...], ignore: tuple[str, ...]
 ) -> SiteOptions:
     try:
         networks = [ipaddress.ip_network(text, strict=False) for text in split_lists(ignore)]
@@ -98,7 +100,9 @@ def parse_site_options(
         raise click.UsageError(message) from None
 
     hosts = [site_name(text) for text in split_lists(site)]
-    return SiteOptions(hosts=hosts, page_parameters=split_lists(query), ignored_networks=networks)
+    return SiteOptions(
+        name=name, hosts=hosts, page_parameters=split_lists(query), ignored_networks=networks
+    )
 
 
 def split_lists(values: tuple[str, ...]) -> list[str]:
@@ -121,13 +125,14 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
     return tally
 
 
-def read_stored_counts(counters: Counters, since: date) -> DailyCounts:
-    """Return the pages, referrers and campaigns that the nodes have counted."""
+def read_stored_counts(counters: Counters, site: SiteOptions, since: date) -> DailyCounts:
+    """Return the pages, referrers and campaigns that the nodes have counted for a site."""
     stored: DailyCounts = defaultdict(Counter)
     for prefix in PREFIXES:
-        for row in counters.rows(prefix, window="1d", start=since, fresh=True):
+        for row in counters.rows(prefix + site.prefix, window="1d", start=since, fresh=True):
             assert isinstance(row.at, datetime)
-            if row.amount:
+            is_of_another_site = not site.name and row.name.startswith(prefix + SITE_MARKER)
+            if row.amount and not is_of_another_site:
                 stored[row.at.date()][row.name] = row.amount
     return stored
 

@@ -38,7 +38,7 @@ PROBE = re.compile(
 )
 ROUTER_DATA = re.compile(r"[?&]_rsc=")  # Next.js fetches this for every link that comes into view.
 
-# The next five constants must agree with count_views.js.
+# The next six constants must agree with count_views.js.
 ROBOT = re.compile(
     r"^(?!mozilla/|opera/|\[fb)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless"
     r"|lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab",
@@ -48,6 +48,7 @@ HOST = re.compile(r"[a-z-]+://(?:www\.)?([\w.-]*\w)", re.ASCII)
 INDEX_FILE = re.compile(r"/index\.html?$")
 NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029]")
 MAX_TEXT_BYTES = 240
+SITE_MARKER = "site:"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,14 +56,21 @@ class SiteOptions:
     """What the command line says about the site.
 
     Attributes:
+        name: The name that keeps the site apart from others, as in the script's data-site.
         hosts: The site's own host names. Without any, referrers are not counted.
         page_parameters: The query parameters that name a page.
         ignored_networks: The addresses from which the owner visits.
     """
 
+    name: str = ""
     hosts: Sequence[str] = ()
     page_parameters: Sequence[str] = ()
     ignored_networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network] = ()
+
+    @property
+    def prefix(self) -> str:
+        """What follows "views/" in the site's counters: "site:docs/", or nothing without a name."""
+        return f"{SITE_MARKER}{escape(self.name).replace('/', '%2F')}/" if self.name else ""
 
     def ignores(self, address: str) -> bool:
         """Return whether a client's address is one of the owner's."""
@@ -97,9 +105,9 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     sources = []
     referrer = host_of(request.referrer)
     if site.hosts and referrer and referrer not in site.hosts:
-        sources.append(daily_name("referrers", referrer))
+        sources.append(daily_name("referrers", referrer, site))
     if campaign := query_parameter(request.url, "utm_campaign"):
-        sources.append(daily_name("campaigns", campaign))
+        sources.append(daily_name("campaigns", campaign, site))
     return PageView(page=page_counter_name(request.url, site), sources=sources)
 
 
@@ -156,19 +164,24 @@ def page_counter_name(url: str, site: SiteOptions) -> str:
     page = path.rstrip("/")
     if pairs:
         page += "?" + "&".join(sorted(pairs))
-    return daily_name("views", page)
+    return daily_name("views", page, site)
 
 
-def daily_name(prefix: str, text: str) -> str:
+def daily_name(prefix: str, text: str, site: SiteOptions) -> str:
     """Return the name of a daily counter: "views/%40ann@1d" for "views" and "@ann/".
 
     Raises:
         SkippedLine: A node would refuse the name.
     """
-    escaped = NEEDS_ESCAPING.sub(lambda match: quote(match[0]), text)
-    shortened = escaped.encode()[:MAX_TEXT_BYTES].decode(errors="ignore")
+    max_bytes = MAX_TEXT_BYTES - len(site.prefix.encode())
+    shortened = escape(text).encode()[:max_bytes].decode(errors="ignore")
 
     segments = shortened.split("/")
     if "." in segments or ".." in segments:
         raise SkippedLine("paths or parameters with . or .., which a counter name cannot have")
-    return f"{prefix}/{shortened.rstrip('/')}@1d"
+    return f"{prefix}/{site.prefix}{shortened.rstrip('/')}@1d"
+
+
+def escape(text: str) -> str:
+    """Percent-encode the characters that a counter name cannot have."""
+    return NEEDS_ESCAPING.sub(lambda match: quote(match[0]), text)

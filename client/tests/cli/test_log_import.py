@@ -216,3 +216,16 @@ def test_replacing_asks_before_it_erases_the_campaigns(load, counters):
     counters.increment("campaigns/mail@1d", 500, at=day(3))
     load([*DAYS_AROUND, log_line()], SITE, "--replace", stdin="n\n")
     assert list_counts(counters) == {"campaigns/mail@1d": 500}
+
+
+def test_the_days_of_one_site_neither_block_nor_replace_those_of_another(load, counters):
+    load([log_line()] * 2, "--site=docs.example", "--data-site=docs")
+    load([log_line()] * 3, SITE)
+    load([log_line()] * 4, "--site=shop.example", "--data-site=shop")
+    load([log_line()] * 5, SITE, "--replace", "--yes")
+    load([log_line()] * 6, "--site=shop.example", "--data-site=shop", "--replace", "--yes")
+    assert list_counts(counters) == {
+        ABOUT: 5,
+        "views/site:docs/about@1d": 2,
+        "views/site:shop/about@1d": 6,
+    }

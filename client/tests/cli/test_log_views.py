@@ -1,6 +1,7 @@
 """Which log lines are views, and that `counter import-log` names them as count_views.js does."""
 
 import json
+from dataclasses import replace
 from urllib.parse import unquote
 
 import pytest
@@ -72,10 +73,10 @@ REQUESTS = {
 }
 
 RUN_SCRIPT = """
-const [script, requests] = JSON.parse(require("fs").readFileSync(0, "utf8"));
+const [script, requests, site] = JSON.parse(require("fs").readFileSync(0, "utf8"));
 console.log(JSON.stringify(requests.map(([path, referrer, userAgent]) => {
   const sent = [];
-  const dataset = {server: "https://counter.example/", query: "p, cat"};
+  const dataset = {server: "https://counter.example/", query: "p, cat", site};
   require("vm").runInNewContext(script, {
     location: new URL(`https://www.blog.example${path}`),
     document: {referrer, currentScript: {dataset, hasAttribute: () => false}},
@@ -90,17 +91,17 @@ console.log(JSON.stringify(requests.map(([path, referrer, userAgent]) => {
 """
 
 
-def find_names(line):
+def find_names(line, site=SITE):
     try:
-        view = find_view(parse_line(line), SITE)
+        view = find_view(parse_line(line), site)
     except SkippedLine:
         return []
     return [view.page, *view.sources]
 
 
-def run_script(requests):
+def run_script(requests, site=""):
     script = SCRIPT.read_text(encoding="utf-8")
-    output = run_program("node", "-e", RUN_SCRIPT, input=json.dumps([script, requests]))
+    output = run_program("node", "-e", RUN_SCRIPT, input=json.dumps([script, requests, site]))
     return [[unquote(name) for name in sent] for sent in json.loads(output)]
 
 
@@ -111,6 +112,13 @@ def test_loader_names_the_counters_in_the_table(format_line):
 
 def test_script_names_the_counters_in_the_table():
     assert dict(zip(REQUESTS, run_script(list(REQUESTS)), strict=True)) == REQUESTS
+
+
+@pytest.mark.parametrize("name, prefix", [("docs", "site:docs/"), ("ü/@a", "site:ü%2F%40a/")])
+def test_script_and_loader_put_a_sites_name_in_the_same_place(name, prefix):
+    by_loader = [find_names(log_line(*request), replace(SITE, name=name)) for request in REQUESTS]
+    assert by_loader[0] == [f"views/{prefix}@1d"]
+    assert run_script(list(REQUESTS), name) == by_loader
 
 
 def test_node_accepts_the_counters_in_the_table(run, counter_node, connect, tmp_path):
