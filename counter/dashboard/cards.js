@@ -179,6 +179,7 @@ function createRows({group, rows}, by = "") {
   const items = rows.map(row => {
     const name = by ? createSubgroupName(row.group, by) : createCounterName(row.group, group);
     name.className = "name";
+    name.classList.toggle("negative", row.value < 0);
     name.style.setProperty("--share", magnitudeOf(row) / largest); // This sizes the row's bar.
     return create("li", {}, name, styled("span", "value", formatValue(row)));
   });

@@ -171,3 +171,13 @@ def test_each_site_can_be_shown_alone(page, noon, node, axe):
     wait_until(lambda: page.read_totals() == {"views/site:blog": "7", "referrers/site:blog": "3"})
     page.wait_for_rows("/ 5", "about 2", "bing.com 3")
     page.check_layouts(axe)
+
+
+def test_a_debt_does_not_look_like_the_largest_balance(page, node):
+    node.post("/increments", json={"credit/acme": 10, "credit/bolt": -1000})
+    page.open(node)
+    wait_until(lambda: page.read_all(".negative") == ["bolt"])
+    bars = [
+        page.find(each).value_of_css_property("background-image") for each in (".name", ".negative")
+    ]
+    assert bars[0] != bars[1]

@@ -109,3 +109,10 @@ def test_signing_out_asks_for_a_token_again(page, node, axe):
         page.click("#sign-out")
     page.wait_for("#sign-in", "This node requires a token")
     page.check_layouts(axe)
+
+
+def test_the_filter_stays_readable_on_a_phone_once_signed_in(page, node):
+    page.set_layout(360, "light")
+    sign_in(page, node, "admin", "filter=shop/")
+    wait_until(lambda: page.read_totals() == {"shop": "3"})
+    assert page.find("#filter").size["width"] > 200
