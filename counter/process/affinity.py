@@ -12,6 +12,8 @@ Four times a second, the node checks what share of a core it has used:
 
 Between 40% and 80%, a node thus changes its state at every check. That is deliberate: only by
 trying can it find out whether it would fill a core, and each unpinning lets it escape a neighbor.
+
+The option --no-pinning switches all of this off.
 """
 
 import contextlib
@@ -76,6 +78,7 @@ class CorePinner:
         self._checked_at = time.monotonic()
         self._cpu_s = time.process_time()
         self._cores_before_pinning: set[int] | None = None  # None while the node is not pinned
+        self._core = 0  # the core to which the node has last pinned itself
 
     def check(self) -> None:
         """Pin or unpin the process, according to its CPU use since the previous call."""
@@ -91,14 +94,14 @@ class CorePinner:
                 if used_s > PIN_ABOVE * elapsed_s:
                     self._pin()
             elif used_s < UNPIN_BELOW * elapsed_s:
-                _restrict_threads(self._cores_before_pinning)
+                _move_threads({self._core}, to=self._cores_before_pinning)
                 self._cores_before_pinning = None
 
     def _pin(self) -> None:
-        core = _current_core()
+        self._core = _current_core()
         # The operator may have started the node on only some cores, for example with taskset.
         self._cores_before_pinning = sched_getaffinity(0)
-        _restrict_threads({core})
+        _move_threads(self._cores_before_pinning, to={self._core})
 
 
 def _current_core() -> int:
@@ -107,11 +110,15 @@ def _current_core() -> int:
     return int(fields.split()[CORE_FIELD])
 
 
-def _restrict_threads(cores: set[int]) -> None:
-    """Let all threads of this process run only on some cores."""
+def _move_threads(cores: set[int], *, to: set[int]) -> None:
+    """Move the threads that may run on exactly some cores to other cores.
+
+    Any other thread has been moved by an operator, for example with taskset, and stays where it is.
+    """
     # A thread that starts during the first pass may inherit the previous cores from its parent.
     # The second pass finds such a thread.
     for _ in range(2):
         for thread_id in os.listdir("/proc/self/task"):
             with contextlib.suppress(OSError):  # The thread may have ended.
-                sched_setaffinity(int(thread_id), cores)
+                if sched_getaffinity(int(thread_id)) == cores:
+                    sched_setaffinity(int(thread_id), to)

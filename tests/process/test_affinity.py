@@ -1,5 +1,7 @@
 """A busy node is pinned to one core, and stays there only while it fills that core."""
 
+import contextlib
+import os
 import sys
 import textwrap
 import threading
@@ -38,7 +40,9 @@ def run_for_a_second(monkeypatch):
 
     yield run
     monkeypatch.undo()
-    affinity._restrict_threads(ALL_CORES)
+    for thread_id in os.listdir("/proc/self/task"):
+        with contextlib.suppress(OSError):  # The thread may have ended.
+            affinity.sched_setaffinity(int(thread_id), ALL_CORES)
 
 
 @pytest.fixture
@@ -95,6 +99,23 @@ def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second
     assert cores_of(THIS_THREAD) == chosen
     run_for_a_second(cpu_s=0.1)
     assert cores_of(THIS_THREAD) == chosen
+
+
+def test_unpinning_does_not_undo_an_operators_taskset(run_for_a_second):
+    run_for_a_second(cpu_s=1.0)
+    chosen = {min(ALL_CORES - cores_of(THIS_THREAD))}
+    affinity.sched_setaffinity(THIS_THREAD, chosen)
+
+    for cpu_s in 0.1, 1.0, 0.1:
+        run_for_a_second(cpu_s=cpu_s)
+        assert cores_of(THIS_THREAD) == chosen
+
+
+def test_with_no_pinning_a_node_does_not_even_fork(start_process):
+    without_fork = "import os, counter_server; os.fork = os.abort; counter_server.main()"
+    program = ["env", f"PYTHONPATH={PROGRAM.parent}", sys.executable, "-c", without_fork]
+    node = start_process("--no-pinning", program=program)
+    assert node.client.post("/increment").ok
 
 
 def test_a_failure_to_pin_is_ignored(run_for_a_second, monkeypatch):
