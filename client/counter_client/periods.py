@@ -78,9 +78,9 @@ def read_if_changed(
 
 def _list_widths(counters: Counters, prefix: str, selection: ReportOptions) -> set[str]:
     """Return the widths, such as "1d", of the selected counters, ignoring `window`."""
-    options = selection.copy()
+    options = selection | ReportOptions(by=1)  # This gives one group for each width.
     wants_unique = is_unique(options.pop("window") or "")
-    groups = [name for name, _count in counters.counts(prefix, **options, by=1)]  # one per width
+    groups = [name for name, _count in counters.counts(prefix, **options)]
     return {
         name.partition("@")[2]
         for name in groups

@@ -1,5 +1,7 @@
 """POST /reset and DELETE /count."""
 
+import pytest
+
 
 def test_reset_sets_a_counter_to_0_or_to_another_value(node):
     node.post("/increment/visits?amount=5")
