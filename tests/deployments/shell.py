@@ -1,0 +1,83 @@
+"""An operator's shell, in which the tests follow the guides."""
+
+import os
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+from tests.test_docs import GUIDES, ROOT, find_blocks
+
+OPERATOR = 1000  # an ordinary user, and that user's group
+DEADLINE_S = 240.0  # Only a failing test waits this long.
+
+
+def wait_until(condition):
+    """Poll `condition`, which may be costly, and return its first truthy result."""
+    deadline = time.monotonic() + DEADLINE_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
+        time.sleep(0.5)
+    return result
+
+
+def read_section(page, heading):
+    """Return the shell blocks between a heading and the next one."""
+    _, found, rest = page.read_text().partition(f"# {heading}\n")
+    assert found, heading
+    return find_blocks(rest.partition("\n#")[0], "sh")
+
+
+class Shell:
+    """Runs commands as an ordinary user, in the folder deploy/ of a copy of the project."""
+
+    def __init__(self, home: Path):
+        self.project = home / "project"
+        self.folder = self.project / "deploy"
+        ignored = shutil.ignore_patterns(".git", ".venv", ".*cache", "__pycache__")
+        shutil.copytree(ROOT, self.project, ignore=ignored)
+
+        plugins = home / ".docker/cli-plugins"
+        plugins.mkdir(parents=True)
+        (plugins / "docker-compose").symlink_to(shutil.which("docker-compose"))
+        subprocess.run(["chown", "-hR", f"{OPERATOR}:{OPERATOR}", home], check=True)
+        self.environment = {"PATH": os.environ["PATH"], "HOME": str(home)}
+
+    def run(self, script):
+        """Run a script that must succeed, and return its output."""
+        result = subprocess.run(
+            ["bash", "-euo", "pipefail", "-c", script],
+            cwd=self.folder,
+            env=self.environment,
+            user=OPERATOR,
+            group=OPERATOR,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=2 * DEADLINE_S,
+        )
+        assert result.returncode == 0, f"{script}\n{result.stdout}{result.stderr}"
+        return result.stdout
+
+    def follow(self, heading, replacements=None):
+        """Run the commands under a heading of the guide, with a reader's own values put in."""
+        script = "".join(read_section(GUIDES / "containers.md", heading))
+        assert script, heading
+        for old, new in {"registry.example": "localhost:5000", **(replacements or {})}.items():
+            script = script.replace(old, new)
+        return self.run(script)
+
+    def create_certificates(self, names):
+        """Create a CA and a certificate for some names, as the guide to security says."""
+        authority, certificate, _start = read_section(GUIDES / "security.md", "Turn on TLS")
+        self.run(authority + certificate.replace("DNS:box1", names))
+
+    def read_tls_options(self):
+        """Return the arguments that a request needs once TLS and tokens are switched on."""
+        _permission, token = (self.folder / "tokens").read_text().split()
+        headers = {"Authorization": f"Bearer {token}"}
+        return {"verify": str(self.folder / "ca.crt"), "headers": headers}
+
+    def check_out_new_version(self):
+        """Change the server, so that the next build makes another image."""
+        self.run("echo '# a new version' >> ../counter_server.py")

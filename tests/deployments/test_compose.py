@@ -1,0 +1,120 @@
+"""The guide's commands for Docker Compose, and the alerts that Prometheus raises meanwhile."""
+
+import json
+import os
+import signal
+import time
+
+import pytest
+import requests
+
+from tests.deployments.shell import wait_until
+from tests.deployments.traffic import KINDS
+
+ADDRESSES = ["localhost:8080", "localhost:8081", "localhost:8082"]
+NODES = ["node1", "node2", "node3"]
+PROMETHEUS = "localhost:9090"
+SCRAPE_INTERVAL_S = 15
+
+
+@pytest.fixture(scope="module")
+def urls(shell, start_docker):
+    start_docker()
+    shell.follow("Start with Compose")
+    return [f"http://{address}" for address in ADDRESSES]
+
+
+@pytest.fixture(scope="module")
+def query(urls, shell, start_daemon, logs):
+    """A function that evaluates PromQL in a Prometheus with the alerts, which scrapes the nodes."""
+    job = {
+        "job_name": "counter",
+        "scrape_interval": f"{SCRAPE_INTERVAL_S}s",
+        "static_configs": [{"targets": ADDRESSES}],
+    }
+    config = {"rule_files": [str(shell.folder / "alerts.yaml")], "scrape_configs": [job]}
+    (logs / "prometheus.yaml").write_text(json.dumps(config))
+    options = [f"--config.file={logs}/prometheus.yaml", "--storage.tsdb.path=/var/lib/metrics"]
+    start_daemon("prometheus", *options, f"--web.listen-address={PROMETHEUS}")
+
+    def query(expression):
+        try:
+            response = requests.get(f"http://{PROMETHEUS}/api/v1/query", {"query": expression})
+            return [series["metric"] for series in response.json()["data"]["result"]]
+        except requests.RequestException:
+            return []  # Prometheus is still starting.
+
+    wait_until(lambda: len(query("up == 1")) == len(ADDRESSES))
+    return query
+
+
+def inspect(shell, node, field):
+    return shell.run(f"docker inspect --format '{{{{.{field}}}}}' counter-{node}-1").strip()
+
+
+def test_an_upgrade_loses_nothing_and_fires_no_alert(shell, query, traffic):
+    old_images = {inspect(shell, node, "Image") for node in NODES}
+    shell.check_out_new_version()
+    shell.follow("Upgrade with Compose")
+    upgraded_at = time.time()
+    traffic.finish()
+    assert not old_images & {inspect(shell, node, "Image") for node in NODES}
+
+    # Once no alert is even pending, although the restarts have been scraped, none can fire.
+    wait_until(lambda: query(f"min(timestamp(up)) > {upgraded_at + 3 * SCRAPE_INTERVAL_S}"))
+    wait_until(lambda: not query("ALERTS"))
+    assert query('count_over_time(ALERTS{alertstate="firing"}[1h])') == []
+
+
+def test_a_dead_holder_of_the_mutex_token_fires_the_critical_alerts(
+    shell, urls, query, traffic, record_property
+):
+    with traffic.with_token_at(urls[1]):
+        shell.run("docker compose kill node2")  # Docker does not restart it.
+    killed_at = time.monotonic()
+
+    for alert in "CounterPeerBlocksRequests", "CounterNodeDown":
+        firing = f'ALERTS{{alertname="{alert}", alertstate="firing", severity="critical"}}'
+        wait_until(lambda firing=firing: query(firing))
+        record_property(alert, f"{alert} after {time.monotonic() - killed_at:.0f} s")
+    assert "has stopped strict writes" in shell.run("docker compose exec node1 counter status || :")
+
+    shell.run("docker compose up --detach")
+    traffic.finish()
+
+
+def test_a_crashed_node_comes_back_by_itself(shell, urls, traffic):
+    with traffic.with_token_at(urls[1]):
+        os.kill(int(inspect(shell, "node2", "State.Pid")), signal.SIGKILL)
+    traffic.finish()
+
+
+def test_replacing_all_containers_at_once_loses_nothing(shell, traffic):
+    shell.run("docker compose down && docker compose up --detach --build")
+    traffic.finish()
+    assert all(traffic.count_failures(kind) > 0 for kind in KINDS), "the nodes were never down"
+
+
+def test_a_node_gets_its_counts_back_on_a_new_volume(shell, traffic):
+    shell.follow("Replace a lost volume with Compose")
+    traffic.finish()
+    assert "creating a new data file" in shell.run("docker compose logs node2")
+
+
+def test_a_backup_has_the_counts(shell, urls, read_backup):
+    requests.post(f"{urls[0]}/increment/saved?amount=42&durable=true").raise_for_status()
+    shell.follow("Back up with Compose")
+    assert read_backup("saved") == 42
+
+
+def test_switching_on_tls_keeps_the_counts(shell, urls, traffic):
+    traffic.finish()
+    shell.create_certificates("DNS:box1")
+    shell.follow("Switch on TLS with Compose")
+    traffic.options = shell.read_tls_options()
+    for url in urls:
+        assert traffic.read_counts(url.replace("http:", "https:")) == +traffic.confirmed
+    assert (
+        requests.get(f"https://{ADDRESSES[0]}/count", verify=traffic.options["verify"]).status_code
+        == 401
+    )

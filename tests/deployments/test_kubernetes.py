@@ -1,0 +1,125 @@
+"""The guide's commands for Kubernetes, and the faults that a cluster has to survive there."""
+
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+import requests
+
+from tests.deployments.conftest import BASE_IMAGE
+from tests.deployments.shell import wait_until
+from tests.deployments.traffic import KINDS
+from tests.helpers import run_program
+
+REGISTRY = "localhost:5000"
+REGISTRY_CONFIG = f"""
+version: 0.1
+storage: {{filesystem: {{rootdirectory: /var/lib/registry}}}}
+http: {{addr: "{REGISTRY}"}}
+"""
+SANDBOX_DOCKERFILE = f'FROM {BASE_IMAGE}\nENTRYPOINT ["sleep", "infinity"]\n'
+
+
+@pytest.fixture(scope="module")
+def urls(shell, start_docker, start_daemon, logs):
+    """The URL of the Service, in a list."""
+    (logs / "registry.yaml").write_text(REGISTRY_CONFIG)
+    start_daemon("docker-registry", "serve", logs / "registry.yaml")
+    start_docker(
+        "--bridge=none", "--iptables=false"
+    )  # Docker only builds, and leaves the network alone.
+    run_program("docker", "build", f"--tag={REGISTRY}/pause:1", "-", input=SANDBOX_DOCKERFILE)
+    run_program("docker", "push", f"{REGISTRY}/pause:1")
+    subprocess.run([Path(__file__).with_name("start-kubernetes"), logs / "kubernetes"], check=True)
+    shell.environment["KUBECONFIG"] = "/run/kubeconfig"
+    Path("/run/kubeconfig").write_text((logs / "kubernetes/kubeconfig").read_text())
+
+    shell.follow("Start on Kubernetes")
+    return [f"http://{get(shell, 'service/counter', '.spec.clusterIP')}:8080"]
+
+
+def get(shell, resource, field):
+    return shell.run(f"kubectl get {resource} --output=jsonpath='{{{field}}}'")
+
+
+def wait_for_pods(shell, count):
+    """Wait until exactly so many pods exist, and all of them are ready."""
+    listing = "kubectl get pods --no-headers"
+    wait_until(
+        lambda: re.findall(r"(\d/1) +(\w+)", shell.run(listing)) == [("1/1", "Running")] * count
+    )
+
+
+def lose_machine(shell, traffic, pod):
+    """Make a pod vanish without a word while it holds the mutex token, and return its address."""
+    host = get(shell, f"pod/{pod}", ".status.podIP")
+    container = get(shell, f"pod/{pod}", ".status.containerStatuses[0].containerID")
+    tasks = run_program("ctr", "--namespace=k8s.io", "tasks", "list")
+    pid = int(re.search(rf"{container.removeprefix('containerd://')} +(\d+)", tasks)[1])
+    with traffic.with_token_at(f"http://{host}:8080"):
+        run_program("iptables", "-t", "raw", "-A", "PREROUTING", "-s", host, "-j", "DROP")
+        os.kill(pid, signal.SIGKILL)
+    return f"{host}:8080"
+
+
+def test_a_rollout_loses_nothing(shell, traffic):
+    shell.check_out_new_version()
+    shell.follow("Upgrade on Kubernetes")
+    traffic.finish()
+    images = get(shell, "pods", ".items[*].spec.containers[0].image").split()
+    assert images == [f"{REGISTRY}/counter-server:2"] * 3
+
+
+def test_losing_the_holder_of_the_mutex_token_needs_no_operator(shell, traffic):
+    lose_machine(shell, traffic, "counter-1")
+    shell.run("kubectl delete pod counter-1 --force")
+    wait_for_pods(shell, 3)
+    traffic.finish()
+
+
+def test_the_advice_after_losing_a_volume_works_in_a_container(shell, urls, traffic):
+    address = lose_machine(shell, traffic, "counter-1")
+    shell.follow("Replace a lost volume on Kubernetes")
+    assert "creating a new data file" in shell.run("kubectl logs counter-1")
+
+    status = "kubectl exec counter-0 -- counter status || :"
+    wait_until(lambda: f"run `counter forget {address}`" in shell.run(status))
+    shell.follow("Forget a lost node", {"10.244.0.7:8080": address})
+    traffic.finish()
+
+
+def test_scaling_from_three_to_five_and_back_loses_nothing(shell, traffic):
+    for count in 5, 3:
+        shell.run(f"kubectl scale statefulset counter --replicas={count}")
+        wait_for_pods(shell, count)
+        traffic.wait_until_well()
+    traffic.finish()
+
+
+def test_deleting_all_pods_loses_nothing(shell, traffic):
+    shell.run("kubectl delete pods --selector app=counter")
+    wait_for_pods(shell, 3)
+    traffic.finish()
+    assert all(traffic.count_failures(kind) > 0 for kind in KINDS), "the nodes were never down"
+
+
+def test_a_backup_has_the_counts(shell, urls, read_backup):
+    write = f"{urls[0]}/increment/saved?amount=42&acks=3"
+    assert requests.post(write).status_code == 200
+    shell.follow("Back up on Kubernetes")
+    assert read_backup("saved") == 42
+
+
+def test_switching_on_tls_keeps_the_counts(shell, urls, traffic):
+    traffic.finish()
+    [url] = urls
+    host = url.removeprefix("http://").removesuffix(":8080")
+    shell.create_certificates(
+        f"DNS:counter,IP:{host}"
+    )  # The test cannot resolve the Service's name.
+    shell.follow("Switch on TLS on Kubernetes")
+    traffic.options = shell.read_tls_options()
+    assert traffic.read_counts(f"https://{host}:8080") == +traffic.confirmed
