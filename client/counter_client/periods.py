@@ -1,4 +1,4 @@
-"""Finds what a meter has recorded before or after a change of its `period`.
+"""Reads a meter's counters, even if they were recorded with different values of `period`.
 
 A meter that changes from "1mo" to "1d" on 20 November has that month's usage in two counters:
 
@@ -9,16 +9,17 @@ The month is the sum of both. But the usage of one day in November is unknown, b
 the monthly count may belong to that day.
 """
 
+from collections.abc import Iterable
+from dataclasses import dataclass
 from datetime import datetime, timezone
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .client import Counters
-from .names import has_windows, is_unique
-from .values import ReportOptions, Time
+from .names import has_windows
+from .values import Time
 
 NO_END = datetime.max.replace(tzinfo=timezone.utc)
-ADVICE = 'read a period that covers both widths, such as at="2026-11"'
 
 
 class Span(NamedTuple):
@@ -28,75 +29,73 @@ class Span(NamedTuple):
     end: datetime
 
 
-def read_if_changed(
-    counters: Counters, prefix: str, selection: ReportOptions, *, period: str, at: Time
-) -> dict[str, int] | None:
-    """Return a period's counts from the counters of every width, if the meter's width has changed.
+@dataclass(frozen=True)
+class Selection:
+    """Some of a meter's counters, with windows of any width.
 
-    Args:
+    Attributes:
         counters: The client.
-        prefix: The start of the counters' names, such as "calls/acme/".
-        selection: The read's `window`, and any `fresh`. A `match` narrows the prefix down.
-        period: The width of the period, such as "1mo".
-        at: A time within the period.
-
-    Returns:
-        The count of each counter, or None if all counters have the width in `selection`.
-
-    Raises:
-        ValueError: Some of those counts may or may not belong to the period.
+        prefix: The start of the names, such as "calls/acme/".
+        match: A pattern that selects only some of the names with that prefix.
+        fresh: Whether reads include the latest writes of all nodes.
     """
-    report_prefix = "" if "match" in selection else prefix  # The nodes take only one of the two.
-    widths = _list_widths(counters, report_prefix, selection)
-    if widths <= {selection["window"]}:
-        return None
 
-    [(start, _count)] = counters.windows(f"{prefix}@{period}", at=at)
-    [wanted] = [span for span in _list_spans(counters, f"{prefix}@{period}") if span.start == start]
+    counters: Counters
+    prefix: str
+    match: str | None = None
+    fresh: bool = True
 
-    counts: dict[str, int] = {}
-    for width in widths:
-        options = selection | ReportOptions(window=width)
-        spans = _list_spans(counters, f"{prefix}@{width}")
+    def read(self, **options: Any) -> dict[str, int]:
+        """Return the counts by name, given further `ReportOptions`."""
+        prefix = "" if self.match else self.prefix  # The nodes take only one of the two.
+        options |= {"match": self.match, "fresh": self.fresh}
+        return dict(self.counters.counts(prefix, **options))
+
+    def list_widths(self) -> set[str]:
+        """Return the widths of the counters' windows, such as "1d" or "1mo:unique"."""
+        groups = self.read(by=1)  # Counters with different widths are never in one group.
+        return {name.partition("@")[2] for name in groups if has_windows(name)}
+
+    def read_across_widths(self, widths: Iterable[str], period: str, at: Time) -> dict[str, int]:
+        """Return the counts in one period, from the counters with any of some widths.
+
+        Args:
+            widths: Some results of `list_widths`.
+            period: The width of the period, such as "1mo".
+            at: A time within the period.
+
+        Raises:
+            ValueError: Some counts may or may not belong to the period, or may have expired.
+        """
+        [(start, _count)] = self.counters.windows(self._name_with(period), at=at)
+        [wanted] = [span for span in self._list_spans(period) if span.start == start]
+        counts: dict[str, int] = {}
+        for width in widths:
+            counts |= self._read_span(width, wanted)
+        return counts
+
+    def _read_span(self, width: str, wanted: Span) -> dict[str, int]:
+        spans = self._list_spans(width)
         if spans[0].start > wanted.start:
-            raise ValueError(f"{prefix} has counts per {width}, which have expired for this period")
+            raise ValueError(f"the meter also counts per {width}, and those counts have expired")
 
-        inside = []
-        for span in spans:
-            if wanted.start <= span.start and span.end <= wanted.end:
-                inside.append(span)
-            elif span.start < wanted.end and wanted.start < span.end:
-                _require_empty(counters, report_prefix, options | ReportOptions(at=span.start))
+        inside = [span for span in spans if wanted.start <= span.start and span.end <= wanted.end]
+        for span in set(spans) - set(inside):
+            overlaps = span.start < wanted.end and wanted.start < span.end
+            if overlaps and any(self.read(window=width, at=span.start).values()):
+                problem = f"the meter has also counted per {width}, partly outside this period"
+                raise ValueError(f'{problem}; read a longer period, such as at="2026-11"')
 
-        if inside:
-            options["start"] = inside[0].start
-            if inside[-1].end != NO_END:
-                options["end"] = inside[-1].end
-            counts.update(counters.counts(report_prefix, **options))
-    return counts
+        if not inside:
+            return {}
+        end = None if inside[-1].end == NO_END else inside[-1].end
+        return self.read(window=width, start=inside[0].start, end=end)
 
+    def _list_spans(self, width: str) -> list[Span]:
+        """Return the windows of a width that the nodes keep, oldest first."""
+        starts = [start for start, _count in self.counters.windows(self._name_with(width))]
+        return [Span(start, end) for start, end in pairwise([*starts, NO_END])]
 
-def _list_widths(counters: Counters, prefix: str, selection: ReportOptions) -> set[str]:
-    """Return the widths, such as "1d", of the selected counters, ignoring `window`."""
-    options = selection | ReportOptions(by=1)  # This gives one group for each width.
-    wants_unique = is_unique(options.pop("window") or "")
-    groups = [name for name, _count in counters.counts(prefix, **options)]
-    return {
-        name.partition("@")[2]
-        for name in groups
-        if has_windows(name) and is_unique(name) == wants_unique
-    }
-
-
-def _list_spans(counters: Counters, name: str) -> list[Span]:
-    """Return the windows that the nodes keep for a counter, oldest first."""
-    starts = [start for start, _count in counters.windows(name)]
-    return [Span(start, end) for start, end in pairwise([*starts, NO_END])]
-
-
-def _require_empty(counters: Counters, prefix: str, options: ReportOptions) -> None:
-    """Raise ValueError if a window that is partly outside the period has any counts."""
-    for name, count in counters.counts(prefix, **options):
-        if count:
-            problem = f"the meter's period has changed, and {name} is partly outside this period"
-            raise ValueError(f"{problem}; {ADVICE}")
+    def _name_with(self, width: str) -> str:
+        """Return a name by which to ask the nodes where windows begin. It need not exist."""
+        return f"{self.prefix.removesuffix('@')}@{width}"

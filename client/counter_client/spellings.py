@@ -62,10 +62,11 @@ def require_usual_spelling(customer: str, names: Iterable[str]) -> None:
         spelling = _customer_segment(name)
         if spelling == usual or customer not in _list_meanings(spelling):
             continue
-        if spelling != escape_segment(_unescape(spelling)):
+        could_be_from_meter = spelling == escape_segment(_unescape(spelling))
+        if not could_be_from_meter:
             raise ValueError(f"{name} spells the customer {usual} differently; {ADVICE}")
         log.warning(
-            "%s counts for another customer than %s; if that is wrong, %s", name, usual, ADVICE
+            "%s is not counted for the customer %s; if it should be, %s", name, usual, ADVICE
         )
 
 

@@ -35,7 +35,7 @@ def test_a_month_in_which_the_period_has_changed_adds_up_both_parts(meter, perio
 
     assert meter(period).usage(at=LAST_MONTH) == {("acme",): 1000}
     assert meter(period).late_usage({("acme",): 900}, at=LAST_MONTH) == {("acme",): 100}
-    with pytest.raises(ValueError, match="acme has users under both"):
+    with pytest.raises(ValueError, match="acme has users from before and after"):
         meter(period).active_users(at=LAST_MONTH)
 
 
@@ -50,6 +50,19 @@ def test_a_period_whose_shorter_windows_have_expired_is_an_error(meter):
     meter("1h").record(1, "acme", 1, time=NOW)
     with pytest.raises(ValueError, match="expired"):
         meter("1mo").usage(at=LAST_MONTH)
+
+
+def test_other_counters_under_the_meters_name_are_no_change_of_period(meter, counter_node, connect):
+    connect(counter_node).increment_many({"calls/acme/cap@1d": 100, "calls/client-7@1h": 1})
+    assert meter("1mo").record(1, "acme", 7, time=NOW, thresholds=[50]).crossed == []
+    assert meter("1mo").usage(at=NOW) == meter("1mo").usage("acme", at=NOW) == {("acme",): 7}
+
+
+def test_a_misspelled_customer_is_noticed_under_the_old_period(meter, counter_node, connect):
+    meter("1mo").record(1, "org:7", 900, time=NOW, at=LAST_DAY)
+    connect(counter_node).increment("calls/org%3A7/@1mo", 100, at=LAST_DAY)
+    with pytest.raises(ValueError, match="spells the customer"):
+        meter("1d").usage("org:7", at=LAST_MONTH)
 
 
 def test_another_spelling_of_the_same_period_counts_nothing_twice(meter):

@@ -93,7 +93,7 @@ def test_a_customer_with_a_plus_does_not_stop_the_one_with_a_space(meter, caplog
     assert meter.usage("Bolt Ltd", at=NOW) == {("Bolt Ltd", "a"): 20}
     assert meter.active_users(at=NOW) == {"Bolt Ltd": 1, "Bolt+Ltd": 1}
     assert meter.spend_credit("order-1", "Bolt Ltd", 5, time=NOW) == 15
-    assert "tokens/Bolt+Ltd/a@1mo counts for another customer than Bolt Ltd" in caplog.text
+    assert "tokens/Bolt+Ltd/a@1mo is not counted for the customer Bolt Ltd" in caplog.text
 
 
 def test_the_spellings_of_a_dimension_are_added_up(meter, counters):
