@@ -51,7 +51,8 @@ async function loadOverview(get, view, permissions) {
   const isOnePlainCounter = groups.length === 1 && firstGroup.isCounter && !firstGroup.width;
   if (isOnePlainCounter) return loadPage(get, view, firstGroup, permissions);
 
-  const [period, sites] = await Promise.all([loadPeriod(get, view, groups), loadSites(get)]);
+  const sites = await loadSites(get, permissions);
+  const period = await loadPeriod(get, view, groups);
   const loadTileReport = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
   const reports = await Promise.all(groups.map(loadTileReport));
 
