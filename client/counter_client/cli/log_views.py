@@ -1,6 +1,7 @@
 """Decides which requests are page views, and names their counters as count_views.js does."""
 
 import ipaddress
+import mimetypes
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,20 +14,22 @@ IGNORED = "addresses in --ignore"
 
 FEED = re.compile(r"/(feed|rss|atom)/?(\?|$)|[?&](feed|flav|format)=(rss|atom)")
 API = re.compile(r"/(api|wp-json)/")
-# A path with an extension is a file, unless that extension is one of a page or of a domain name.
+# A path with a short extension is a file, unless that extension is one of a page or of a domain.
 FILE = re.compile(
     r"""
-    / [^/@][^/]* \.                                    # not a user's page, such as /@john.doe
-    (?! ([sx]?html?|php\d?|aspx?|jsp|cfm|cgi|pl|do | com|org|net|io|dev) $)
-    (\d?[a-z]{1,4}\d? | webmanifest | torrent) $       # such as .apk, .7z and .mp3, but not /v1.2
+    (?! ^/@ ) / [^/]+ \.                           # not a user's page, such as /@john.doe
+    (?! ([sx]?html?|php\d?|aspx?|js[fp]|cfm|cgi|pl|do | com|org|net|io|dev | x) $)
+    (\d?[a-z]{1,4}\d? | webmanifest | torrent) $   # such as .apk, .7z and .mp3, but not /v1.2
     """,
     re.VERBOSE,
 )
-# A page that is named after a topic may look like anything: /tag/phpmyadmin/, /blog/tags/node.js.
+# A page in these folders may be named like a file or like a scanner's target: /tags/node.js,
+# /wiki/Mr.Bean and /tag/phpmyadmin/.
 TOPIC = re.compile(
-    r"(/(?!_|js/|static/|assets/)[\w-]+){0,2}/(tags?|tagged|topics?|category|categories|wiki)"
-    r"/([^/]+\.js|[^/]+/)"
+    r"(/(?!_|js/|static/|assets/)[\w-]+){0,2}/(tags?|tagged|topics?|category|categories|wiki|users?)"
+    r"/(?!\.|wp-)[^/]+/?"
 )
+MEDIA_TYPES = mimetypes.MimeTypes()  # Python's own table, without this machine's additions
 # What scanners look for. A site that serves its application at every path responds with 200.
 PROBE = re.compile(
     r"""
@@ -95,7 +98,7 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     if request.agent is not None and ROBOT.search(request.agent):
         raise SkippedLine("robots")
     path = normalize_path(request.url)
-    if PROBE.search(path) and not TOPIC.fullmatch(path):
+    if PROBE.search(path) and not is_topic(path):
         raise SkippedLine("paths that scanners try, such as /.env")
     if request.is_prefetch or ROUTER_DATA.search(request.url):
         raise SkippedLine("prefetches")
@@ -119,7 +122,13 @@ def is_page(request: LogEntry) -> bool:
 
     if request.content_type and "html" not in request.content_type:
         return False
-    return FILE.search(path) is None or TOPIC.fullmatch(path) is not None
+    return FILE.search(path) is None or is_topic(path)
+
+
+def is_topic(path: str) -> bool:
+    """Return True for /tags/node.js and /users/john.doe, but not for /tags/logo.png."""
+    media_type, _encoding = MEDIA_TYPES.guess_type(path, strict=False)
+    return TOPIC.fullmatch(path) is not None and (media_type is None or path.endswith(".js"))
 
 
 def normalize_path(url: str) -> str:

@@ -29,6 +29,8 @@ PATHS = {
     "/tags/node.js": "tags/node.js",
     "/tags/.net": "tags/.net",
     "/tag/phpmyadmin/": "tag/phpmyadmin",
+    "/users/john.doe": "users/john.doe",
+    "/docs/3.x": "docs/3.x",
     "/blog/asp.net": "blog/asp.net",
     "/forum/view.php": "forum/view.php",
     "/v1.2": "v1.2",
@@ -159,7 +161,16 @@ def test_a_scanner_is_no_visitor_although_the_site_serves_every_path(path):
 
 
 @pytest.mark.parametrize(
-    "path", ["/app.apk", "/a.7z", "/files/Report.DOCX", "/f.woff2", "/logo@2x.png", "//wp-json/"]
+    "path",
+    [
+        "/app.apk",
+        "/a.7z",
+        "/files/Report.DOCX",
+        "/f.woff2",
+        "/img/@2x.png",
+        "/tags/a.png",
+        "//wp-json/",
+    ],
 )
 def test_a_download_or_an_api_call_is_no_view(path):
     assert find_names(log_line(path)) == []
