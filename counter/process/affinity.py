@@ -111,7 +111,7 @@ def _current_core() -> int:
 
 
 def _move_threads(cores: set[int], *, to: set[int]) -> None:
-    """Move the threads that may run on exactly some cores to other cores.
+    """Give a new affinity to each thread whose affinity equals `cores`.
 
     Any other thread has been moved by an operator, for example with taskset, and stays where it is.
     """

@@ -28,9 +28,8 @@ def urls(shell, start_docker, start_daemon, logs):
     """The URL of the Service, in a list."""
     (logs / "registry.yaml").write_text(REGISTRY_CONFIG)
     start_daemon("docker-registry", "serve", logs / "registry.yaml")
-    start_docker(
-        "--bridge=none", "--iptables=false"
-    )  # Docker only builds, and leaves the network alone.
+    # Docker only builds, and leaves the network alone.
+    start_docker("--bridge=none", "--iptables=false")
     run_program("docker", "build", f"--tag={REGISTRY}/pause:1", "-", input=SANDBOX_DOCKERFILE)
     run_program("docker", "push", f"{REGISTRY}/pause:1")
     subprocess.run([Path(__file__).with_name("start-kubernetes"), logs / "kubernetes"], check=True)
@@ -117,9 +116,8 @@ def test_switching_on_tls_keeps_the_counts(shell, urls, traffic):
     traffic.finish()
     [url] = urls
     host = url.removeprefix("http://").removesuffix(":8080")
-    shell.create_certificates(
-        f"DNS:counter,IP:{host}"
-    )  # The test cannot resolve the Service's name.
+    # The test cannot resolve the Service's name.
+    shell.create_certificates(f"DNS:counter,IP:{host}")
     shell.follow("Switch on TLS on Kubernetes")
     traffic.options = shell.read_tls_options()
     assert traffic.read_counts(f"https://{host}:8080") == +traffic.confirmed
