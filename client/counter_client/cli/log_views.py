@@ -17,17 +17,17 @@ API = re.compile(r"/(api|wp-json)/")
 # A path with a short extension is a file, unless that extension is one of a page or of a domain.
 FILE = re.compile(
     r"""
-    (?! ^/@ ) / [^/]+ \.                           # not a user's page, such as /@john.doe
+    / [^/]+ \.
     (?! ([sx]?html?|php\d?|aspx?|js[fp]|cfm|cgi|pl|do | com|org|net|io|dev | x) $)
     (\d?[a-z]{1,4}\d? | webmanifest | torrent) $   # such as .apk, .7z and .mp3, but not /v1.2
     """,
     re.VERBOSE,
 )
 # A page in these folders may be named like a file or like a scanner's target: /tags/node.js,
-# /wiki/Mr.Bean and /tag/phpmyadmin/.
+# /wiki/Mr.Bean and /tag/phpmyadmin/. So may a user's page, such as /@john.doe.
 TOPIC = re.compile(
     r"(/(?!_|js/|static/|assets/)[\w-]+){0,2}/(tags?|tagged|topics?|category|categories|wiki|users?)"
-    r"/(?!\.|wp-)[^/]+/?"
+    r"/(?!\.|wp-)[^/]+/?|/@[^/]+"
 )
 MEDIA_TYPES = mimetypes.MimeTypes()  # Python's own table, without this machine's additions
 # What scanners look for. A site that serves its application at every path responds with 200.
@@ -98,7 +98,7 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     if request.agent is not None and ROBOT.search(request.agent):
         raise SkippedLine("robots")
     path = normalize_path(request.url)
-    if PROBE.search(path) and not is_topic(path):
+    if PROBE.search(path) and not (is_topic(path) and path.endswith("/")):
         raise SkippedLine("paths that scanners try, such as /.env")
     if request.is_prefetch or ROUTER_DATA.search(request.url):
         raise SkippedLine("prefetches")

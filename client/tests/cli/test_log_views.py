@@ -154,7 +154,15 @@ def test_only_pages_that_were_served_are_views():
 
 @pytest.mark.parametrize(
     "path",
-    ["/.env", "/app/.git/config", "/%2eenv", "/wp-login.php", "/blog/wp-admin/", "/backup.sql"],
+    [
+        "/.env",
+        "/app/.git/config",
+        "/%2eenv",
+        "/wp-login.php",
+        "/blog/wp-admin/",
+        "/users/xmlrpc.php",
+        "/backup.sql",
+    ],
 )
 def test_a_scanner_is_no_visitor_although_the_site_serves_every_path(path):
     assert find_names(log_line(path)) == []
@@ -169,6 +177,7 @@ def test_a_scanner_is_no_visitor_although_the_site_serves_every_path(path):
         "/f.woff2",
         "/img/@2x.png",
         "/tags/a.png",
+        "/@a.png",
         "//wp-json/",
     ],
 )
