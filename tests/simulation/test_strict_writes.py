@@ -329,6 +329,16 @@ def test_a_node_that_has_not_found_its_seed_claims_no_token(network):
     assert node.count() == 0
 
 
+def test_a_node_that_restarts_alone_waits_even_for_seeds_that_had_left(network, disks, trio):
+    """They may have restarted too, and be selling out of its reach."""
+    trio[0].increment("other")
+    for address in reversed(ADDRESSES):
+        network.shut_down(address)
+    node = network.start("h1:1", ADDRESSES, trio[0].release_file())
+    network.wait_until(node.has_joined, timeout_s=60)
+    assert sell(node).status == 504
+
+
 def test_nodes_whose_files_have_moved_wait_for_a_late_seed(network, disks, trio):
     last, *others = trio
     last.increment("other")
