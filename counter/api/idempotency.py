@@ -102,10 +102,12 @@ def check_sent_at(key: IdempotencyKey, now: float) -> None:
 
 def _refuse_misspelled_headers(headers: dict[str, str]) -> None:
     """Raise Invalid for a header such as X-Idempotency-Key, whose retries would count twice."""
-    for name, value in headers.items():
+    for name in headers:
+        if "idempoten" not in name or name in KNOWN_HEADERS:
+            continue
         # A second name for the same key is harmless. A different Idempotency-Key is no excuse,
         # because a proxy may have added it, with a new value for each of the client's retries.
-        if "idempoten" in name and name not in KNOWN_HEADERS and value != headers.get(KEY_HEADER):
+        if headers[name] != headers.get(KEY_HEADER):
             advice = "use Idempotency-Key, with Idempotency-TTL and Idempotency-Time if needed"
             raise Invalid(f"the header {name} would not make a retry safe; {advice}")
 
