@@ -124,4 +124,4 @@ def test_a_node_that_is_cut_off_warns_although_it_has_a_file(network, disks, tri
     network.run(10)
     network.shut_down("h1:1")
     assert "stopping before" in caplog.text
-    assert "keep its data file" in caplog.text
+    assert "keep this node's data file" in caplog.text
