@@ -1,0 +1,68 @@
+"""A node keeps its loaded rows out of garbage collections, and still frees the deleted ones."""
+
+import gc
+import signal
+import sys
+
+import pytest
+
+from tests.helpers import PROGRAM, Process, wait_until
+
+pytestmark = pytest.mark.skipif(not hasattr(gc, "freeze"), reason="PyPy has another collector")
+
+# gc.get_objects() lists what a full collection would walk. A frozen row is not in that list, so
+# the node also keeps a weak reference to the array of each row that it merges.
+PROBED_NODE = f"""
+import gc, sys, weakref
+sys.path.insert(0, {str(PROGRAM.parent)!r})
+import counter_server
+from counter.api.router import Needs, Route
+from counter.crdt import blocks
+from counter.crdt.row_keys import Subtotal
+from counter.crdt.table import Row
+from counter.http.exchange import json_response
+from counter.store.store import Store
+
+blocks._single_at = blocks._single_at.__wrapped__  # This cache would keep the arrays alive.
+arrays = []
+merge = Store.merge
+def merge_and_track(self, delta):
+    rows = [row for row in delta.rows if type(row.key) is Subtotal and row.value]
+    arrays.extend(weakref.ref(row.value.values) for row in rows)
+    merge(self, delta)
+Store.merge = merge_and_track
+
+def probe(node, request):
+    walked = sum(type(each) is Row for each in gc.get_objects())
+    return json_response({{"walked": walked, "is_in_memory": any(ref() for ref in arrays)}})
+counter_server.ROUTES.insert(0, Route("GET /probe", probe, Needs.NOTHING))
+counter_server.main()
+"""
+
+
+@pytest.fixture(params=["data file", "peer"])
+def loaded_node(request, tmp_path):
+    """A node that has loaded the counter `alice` from its data file, or from a peer."""
+    nodes = [Process("--data", tmp_path / "data")]
+    try:
+        nodes[0].client.post("/increment/alice?amount=1234&durable=true").raise_for_status()
+        if request.param == "peer":
+            source = ["--peers", nodes[0].client.address]
+        else:
+            nodes[0].send_signal(signal.SIGKILL)
+            nodes[0].wait()
+            source = ["--data", tmp_path / "data"]
+        nodes.append(Process(*source, program=(sys.executable, "-c", PROBED_NODE)))
+        yield nodes[-1].client
+    finally:
+        for node in nodes:
+            node.kill()
+
+
+def test_a_loaded_row_is_not_walked_but_is_freed_once_deleted(loaded_node):
+    def probe():
+        return loaded_node.get("/probe").json()
+
+    wait_until(lambda: probe() == {"walked": 0, "is_in_memory": True})
+    loaded_node.delete("/count/alice").raise_for_status()
+    wait_until(lambda: not probe()["is_in_memory"])
