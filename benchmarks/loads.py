@@ -74,7 +74,7 @@ def percentile(values: list[float], rank: int) -> float:
     return statistics.quantiles(values, n=100, method="inclusive")[rank - 1]
 
 
-def write(node: Server, amounts: Mapping[str, int], **query: object) -> None:
+def write(node: Server, amounts: Mapping[str, int | str], **query: object) -> None:
     """Increment any number of counters, in as few requests as possible."""
     items = list(amounts.items())
     for first in range(0, len(items), MAX_BATCH_SIZE):

@@ -104,9 +104,9 @@ class Server:
 
 @contextlib.contextmanager
 def run_cluster(
-    size: int, folder: Path | None = None, python: str = sys.executable
+    size: int, folder: Path | None = None, python: str = sys.executable, options: Sequence[str] = ()
 ) -> Iterator[list[Server]]:
-    """Run nodes with default options. With a `folder`, each has a data file and log there."""
+    """Run nodes with the same `options`. With a `folder`, each has a data file and log there."""
     ports = free_ports(size)
     peers = ["--peers", ",".join(f"{HOST}:{port}" for port in ports)] if size > 1 else []
     with contextlib.ExitStack() as stack:
@@ -114,7 +114,7 @@ def run_cluster(
         for number, port in enumerate(ports, start=1):
             data = ["--data", str(folder / f"node{number}.db")] if folder else []
             log = folder / f"node{number}.log" if folder else Path(os.devnull)
-            command = [python, "counter_server.py", *peers, *data]
+            command = [python, "counter_server.py", *peers, *data, *options]
             nodes.append(stack.enter_context(Server(command, port, log)))
         synchronize(nodes)
         yield nodes
