@@ -27,6 +27,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from functools import partial
 from pathlib import Path
@@ -34,7 +35,7 @@ from typing import Any
 
 from counter_client import CounterError, Counters, Meter, OutOfBounds, Refused
 from loads import write
-from processes import ROOT, Server, run_cluster, synchronize, wait_until
+from processes import ROOT, TIMEOUT_S, Server, run_cluster, synchronize, wait_until
 from tabulate import tabulate
 
 from counter.crdt import blocks
@@ -80,7 +81,7 @@ class History:
         self._this_month = (now.year - 1970) * 12 + now.month - 1
 
     def save(self, path: Path) -> None:
-        """Write all but the users to a data file. Sending it to the nodes would take too long."""
+        """Write the views, usage and credit to a data file, which is quicker than sending them."""
         writers = [new_id() for _ in range(NODES)]
         rows: list[Row] = []
         for name, windows, count in self._list_counters():
@@ -171,22 +172,19 @@ class Traffic:
         self._counters = connect(nodes)
         self._meter = create_meter(self._counters)
         self._stopped = threading.Event()
-        writes = {"Keyed": self._count_order, "Durable": self._record_usage, "Strict": self._sell}
-        self._waits_s: dict[str, list[float]] = {kind: [] for kind in writes}
-        self._threads = [
-            threading.Thread(target=self._repeat, args=item, name=item[0])
-            for item in writes.items()
-        ]
+        self._writes = {"Keyed": self._order, "Durable": self._record_usage, "Strict": self._sell}
+        self._waits_s: dict[str, list[float]] = {kind: [] for kind in self._writes}
+        self._pool = ThreadPoolExecutor(len(self._writes))
 
     def __enter__(self) -> "Traffic":
-        for thread in self._threads:
-            thread.start()
+        self._tasks = [self._pool.submit(self._repeat, *item) for item in self._writes.items()]
         return self
 
     def __exit__(self, *_: object) -> None:
         self._stopped.set()
-        for thread in self._threads:
-            thread.join()
+        self._pool.shutdown()
+        for task in self._tasks:
+            task.result()  # This raises any error that has ended the task.
 
     def take_longest_waits(self) -> dict[str, float]:
         """Let the writes in flight finish, and return the longest waits since the last call."""
@@ -208,13 +206,11 @@ class Traffic:
         while True:
             try:
                 return send()
-            except OutOfBounds:
-                return None
             except CounterError as error:
                 if isinstance(error, Refused) or self._stopped.is_set():
                     raise
 
-    def _count_order(self, number: int, _now: datetime) -> None:
+    def _order(self, number: int, _now: datetime) -> None:
         self._counters.increment("orders", key=f"order-{number}", acks=2)
         self.tally["orders"] += 1
 
@@ -224,8 +220,13 @@ class Traffic:
 
     def _sell(self, number: int, _now: datetime) -> None:
         show = f"seats/{number // (2 * SEATS)}"  # Half of the buyers come too late.
-        self._counters.increment(show, max=SEATS, strict=True, key=f"seat-{number}")
-        self.tally[show] += 1
+        try:
+            self._counters.increment(show, max=SEATS, strict=True, key=f"seat-{number}")
+            self.tally[show] += 1
+        except OutOfBounds:
+            require_equal(self.tally[show], SEATS)
+        if self.tally[show] > SEATS:
+            raise WrongCount(f"{show} is oversold")
 
 
 class Failovers(logging.Handler):
@@ -267,7 +268,7 @@ class Jobs:
             try:
                 with connect(self._nodes) as counters:
                     results.append(job(counters))
-            except (CounterError, OSError, subprocess.CalledProcessError) as error:
+            except (CounterError, OSError, subprocess.SubprocessError) as error:
                 errors.append(error)
             durations.append(time.monotonic() - began_at)
 
@@ -355,12 +356,14 @@ def erase_customer(counters: Counters, folder: Path, history: History) -> None:
 
 def back_up(folder: Path) -> None:
     options = ["--data", folder / "node1.db", "--backup", folder / "backup.db"]
-    subprocess.run([sys.executable, ROOT / "counter_server.py", *options], check=True)
+    command = [sys.executable, ROOT / "counter_server.py", *options]
+    subprocess.run(command, check=True, timeout=TIMEOUT_S)
 
 
 def restart_in_turn(nodes: list[Server]) -> None:
     for node in nodes:
-        node.stop(signal.SIGTERM)
+        if status := node.stop(signal.SIGTERM):
+            raise ChildProcessError(f"{node.url} has exited with status {status}")
         start_until_ready(node)
 
 
@@ -396,7 +399,6 @@ def check_traffic(node: Server, tally: Counter[str]) -> None:
         for name, _start, count in connect([node]).rows(prefix, fresh=True):
             counts[name] += count
     require_equal(counts, tally)
-    require_equal(max(counts[name] for name in counts if name.startswith("seats/")), SEATS)
 
 
 def check_backup(folder: Path, history: History) -> None:
@@ -418,7 +420,7 @@ def run(folder: Path, size: int) -> bool:
         history.send_users(nodes[0])
         with Traffic(nodes) as traffic:
             jobs = Jobs(nodes, traffic)
-            jobs.run("None", lambda _: time.sleep(5))
+            jobs.run("Only the traffic", lambda _: time.sleep(5))
             run_invoices(jobs, history)
             run_reports(jobs, history, "a week", WEEK)
             run_reports(jobs, history, "a year", YEAR)

@@ -70,11 +70,11 @@ class Server:
             self.stop(signal.SIGKILL)
             raise
 
-    def stop(self, signal_number: int) -> None:
-        """Signal the process and its children, and wait for it to exit."""
+    def stop(self, signal_number: int) -> int:
+        """Signal the process and its children, wait for it to exit, and return its status."""
         if self._process.poll() is None:
             os.killpg(self._process.pid, signal_number)
-            self._process.wait()
+        return self._process.wait(TIMEOUT_S)
 
     def get(self, path: str) -> requests.Response:
         """Send a GET request."""
