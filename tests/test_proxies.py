@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import os
+import random
 import re
 import signal
 import socket
@@ -25,11 +26,16 @@ DEPLOY = PROGRAM.parent / "deploy"
 TOKENS = "write owner\ncount - views/@1d\nread - views/"
 OWNER = {"Authorization": "Bearer owner"}
 NAMES = [f"views/{number}@1d" for number in range(20)]
+# These are below the ephemeral range, so that no other socket takes one before its server starts.
+# The order is random because several test processes may be running.
+PORTS = iter(random.sample(range(11_000, 20_000), k=9000))
 
 
 def find_free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+    for port in PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise AssertionError("no port is free")
 
 
 def is_listening(port):
