@@ -9,10 +9,11 @@ import click
 
 from ..client import Counters
 from .log_formats import LogEntry, SkippedLine, parse_line
-from .log_views import IGNORED, PageView, SiteOptions, find_view, host_of, site_name
+from .log_views import IGNORED, PageView, SiteOptions, escape, find_view, host_of, site_name
 from .output import warn
 
 MAX_EXAMPLES = 5
+MAX_EXAMPLE_LENGTH = 255
 # The name of a query parameter, except for the parameters that only track a link.
 PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
 # The loopback and private addresses (RFC 1918 and RFC 4193), from which a site's proxy connects.
@@ -173,4 +174,5 @@ def total_views(counts: Counter[str]) -> int:
 
 def list_most_common(counts: Counter[str]) -> str:
     """Return text such as "shop.example (1,200), wiki.example (7)"."""
-    return ", ".join(f"{name} ({count:,})" for name, count in counts.most_common(MAX_EXAMPLES))
+    examples = counts.most_common(MAX_EXAMPLES)  # Strangers have chosen these names.
+    return ", ".join(f"{escape(name[:MAX_EXAMPLE_LENGTH])} ({count:,})" for name, count in examples)

@@ -229,3 +229,16 @@ def test_the_days_of_one_site_neither_block_nor_replace_those_of_another(load, c
         "views/site:docs/about@1d": 2,
         "views/site:shop/about@1d": 6,
     }
+
+
+def test_a_visitor_cannot_make_an_import_overwrite_another_site(load, counters):
+    theirs = "campaigns/site:docs/spring@1d"
+    counters.increment(theirs, 700, at=day(3))
+    load([*DAYS_AROUND, log_line(), log_line("/?utm_campaign=site:docs/spring")], SITE)
+    assert list_counts(counters) == {ABOUT: 1, theirs: 700}
+
+
+def test_a_host_in_the_log_cannot_control_the_terminal(load):
+    result = load([caddy_line(), caddy_line(host="\x1b]0;evil\x07")], SITE)
+    assert "evil" in result.stdout + result.stderr
+    assert "\x1b" not in result.stdout + result.stderr
