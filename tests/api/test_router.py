@@ -1,10 +1,17 @@
 """Routing, methods and error responses."""
 
+import gc
+import io
+import sys
+import weakref
 from email.utils import parsedate_to_datetime
 from unittest.mock import Mock
 
 import pytest
 
+from counter.api.router import handle_peer
+from counter.errors import Rejected
+from counter.http.exchange import HttpRequest
 from tests.helpers import connect, get_problem, wait_until
 
 # Columns: method, request target, expected status, expected part of the error's detail.
@@ -131,3 +138,22 @@ def test_peers_must_use_post(node, monkeypatch):
     response = node.delete("/internal/heartbeat")
     assert response.status_code == 404
     assert "POST" in response.json()["detail"]
+
+
+@pytest.fixture
+def no_garbage_collection():
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.skipif(sys.implementation.name != "cpython", reason="requires reference counting")
+def test_a_refused_internal_request_is_freed_at_once(node, no_garbage_collection):
+    request = HttpRequest("POST", "/internal/sync", "1.1", headers={}, stream=io.BytesIO())
+    stream_ref = weakref.ref(request.stream)  # HttpRequest does not support weak references.
+
+    with pytest.raises(Rejected):
+        handle_peer(node.app, routes={}, http=request)
+    del request
+
+    assert stream_ref() is None
