@@ -4,32 +4,65 @@ test_deployments.py copies this file into the test folder of the `limits` source
 It includes every test that takes a storage, except those of the moving-window strategy.
 """
 
+import asyncio
+import threading
 import time
 
 import pytest
 from counter_client.limits import AsyncCounterStorage, CounterStorage
-from limits.storage import storage_from_string
 from tests.aio import test_storage as test_async_storage
 from tests.aio import test_strategy as test_async_strategy
 from tests.integration import test_concurrency
 
+from counter.config import Config
+from counter_server import running
 from tests import test_storage, test_strategy
 
 OPTIONS = {"timeout": 20, "deadline": 60}  # the machine may be busy
 SYNC = {"uri": "counter://", "expected_instance": CounterStorage}  # uses COUNTER_SERVERS
 ASYNC = {"uri": "async+counter://", "expected_instance": AsyncCounterStorage}
-LONGEST_TEST_S = 10
+
+# Some tests wait for the next whole second, and then expect a new two-second window. Ours begin
+# on even seconds, so each test starts partway through an odd second, early in a minute.
+START_TIME = 1_800_000_001.1
+
+real_sleep = time.sleep
+real_async_sleep = asyncio.sleep
+
+
+@pytest.fixture
+def virtual_time(monkeypatch):
+    """Make `time.time()` advance only when the test sleeps.
+
+    Some tests allow 30 ms for several requests, which take longer than that on a busy machine.
+    """
+    now = START_TIME
+
+    def sleep(seconds):
+        nonlocal now
+        if threading.current_thread() is threading.main_thread():
+            now += seconds
+        else:
+            real_sleep(seconds)  # Only the test's own thread moves the clock.
+
+    async def async_sleep(seconds):
+        sleep(seconds)
+        await real_async_sleep(0)  # Let other tasks run.
+
+    monkeypatch.setattr(time, "time", lambda: now)
+    monkeypatch.setattr(time, "sleep", sleep)
+    monkeypatch.setattr(asyncio, "sleep", async_sleep)
 
 
 @pytest.fixture(autouse=True)
-def align_with_a_window():
-    """Start each test in an odd second, and not just before the end of a minute.
-
-    Many tests expect the first hit to open a window, but our windows are aligned to the clock.
-    """
-    storage_from_string(SYNC["uri"], **OPTIONS).reset()
-    while int(time.time()) % 2 == 0 or time.time() % 60 > 60 - LONGEST_TEST_S:
-        time.sleep(0.01)
+def run_node(virtual_time, monkeypatch):
+    """Run a new node in this process, so that it shares the test's clock."""
+    config = Config(port=0, heartbeat_interval=0.1, drain_timeout=0)
+    with running(config) as (node, server):
+        monkeypatch.setenv("COUNTER_SERVERS", f"127.0.0.1:{server.server_port}")
+        while not node.cluster.has_joined:
+            real_sleep(0.01)
+        yield
 
 
 def choose_storage(tests, storage):

@@ -162,7 +162,7 @@ def test_demo():
     assert re.search(r"A: 51 +B: 51 +C: 51", done.stdout)
 
 
-def test_upstream_limits_suite(tmp_path, counter_node):
+def test_upstream_limits_suite(tmp_path):
     download = [*PIP, "download", "--no-deps", "--no-binary", "limits", "limits"]
     subprocess.run(download, check=True, cwd=tmp_path)
     # The suite imports the client of every storage that it supports.
@@ -174,7 +174,7 @@ def test_upstream_limits_suite(tmp_path, counter_node):
     subprocess.run(["tar", "xf", archive, "--strip-components=1"], check=True, cwd=tmp_path)
     shutil.copy(CLIENT / "tests/end_to_end/limits_suite.py", tmp_path / "tests/test_counter.py")
     (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_mode = auto\n")
-    settings = {"COUNTER_SERVERS": counter_node, "PYTHONPATH": f"{CLIENT}:{libraries}"}
+    settings = {"PYTHONPATH": f"{CLIENT}:{CLIENT.parent}:{libraries}"}
     command = [sys.executable, "-m", "pytest", "-q", "-W", "ignore", "tests/test_counter.py"]
     subprocess.run(command, check=True, cwd=tmp_path, env=os.environ | settings)
 
