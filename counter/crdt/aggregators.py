@@ -9,7 +9,7 @@ would have to learn what that means for the new kind.
 
 from typing import Any, Protocol
 
-from counter.crdt.blocks import AmountsByBlock
+from counter.crdt.blocks import Subtotals
 from counter.crdt.retries.records import Increment
 
 
@@ -29,8 +29,11 @@ class Aggregator(Protocol):
     def count(self, counter: str, window: int) -> int:
         """Return the count in a window, or 0 if it has never been written. This needs the lock."""
 
-    def total(self, subtotals: AmountsByBlock, period: range) -> int | None:
+    def total(self, subtotals: Subtotals, period: range) -> int | None:
         """Return the count over a range of windows, or None if none of them has been written.
 
         This works on a copy of some subtotals, and so needs no lock.
         """
+
+    def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:
+        """Return the count in each written window of a period, oldest first. This needs no lock."""

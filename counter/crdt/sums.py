@@ -12,7 +12,7 @@ twice, part of a subtotal no longer counts. resets.py works out what remains of 
 
 from counter.crdt import blocks
 from counter.crdt.aggregators import Aggregator
-from counter.crdt.blocks import AmountsByBlock
+from counter.crdt.blocks import Subtotals
 from counter.crdt.resets import Corrections
 from counter.crdt.retries.records import Increment
 from counter.crdt.row_keys import Subtotal
@@ -68,6 +68,13 @@ class Sums(Aggregator):
                 count += values[position]
         return count
 
-    def total(self, subtotals: AmountsByBlock, period: range) -> int | None:
+    def total(self, subtotals: Subtotals, period: range) -> int | None:
         """Return the sum over a range of windows, or None if none of them has been written."""
         return blocks.total(subtotals, period)
+
+    def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:
+        """Return the sum in each window of a period that has been written, oldest first."""
+        counts: dict[int, int] = {}
+        for block, sums in blocks.add_up_by_block(subtotals, period).items():
+            counts.update(blocks.list_written(block, sums))
+        return counts

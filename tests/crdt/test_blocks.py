@@ -39,7 +39,7 @@ def test_zero_differs_from_never_written():
     assert blocks.get(amounts, FIRST + 1) == 0
     assert blocks.get(amounts, FIRST + 2) is None
 
-    subtotals = {BLOCK: [amounts]}
+    subtotals = blocks.Subtotals([BLOCK], [amounts])
     assert blocks.total(subtotals, range(FIRST, FIRST + 1)) is None
     assert blocks.total(subtotals, range(FIRST + 1, FIRST + 2)) == 0
     assert blocks.total(subtotals, range(FIRST + 2, FIRST + 3)) is None
@@ -57,9 +57,9 @@ def test_subtotals_add_up_window_by_window():
 
 
 def test_a_period_may_begin_and_end_outside_the_block():
-    subtotals = [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})]
-    assert blocks.total({BLOCK: subtotals}, range(FIRST + 1, FIRST + 3)) == 6
-    assert blocks.total({BLOCK: subtotals}, range(FIRST - 1, FIRST + 99)) == 15
+    subtotals = blocks.Subtotals([BLOCK], [new_amounts({0: 1, 1: 2, 2: 4, 31: 8})])
+    assert blocks.total(subtotals, range(FIRST + 1, FIRST + 3)) == 6
+    assert blocks.total(subtotals, range(FIRST - 1, FIRST + 99)) == 15
 
 
 @pytest.mark.parametrize("sign", [1, -1], ids=["positive", "negative"])
