@@ -87,8 +87,8 @@ def test_every_read_says_that_the_node_is_joining(start_node):
 def test_a_listing_is_marked_as_joining_if_the_node_catches_up_during_it(start_node, monkeypatch):
     def list_and_catch_up(*_, **_options):
         node.app.joiner.become_ready()
-        return []
+        return [], None
 
     node = start_node(peers=(UNREACHABLE,))
-    monkeypatch.setattr(node.app.store.snapshots, "take_many", list_and_catch_up)
+    monkeypatch.setattr(node.app.store.snapshots, "take_page", list_and_catch_up)
     assert node.get("/counts").json()["joining"]
