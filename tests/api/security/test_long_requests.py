@@ -1,12 +1,16 @@
 """One caller's long-running requests leave connections for everyone else."""
 
 import contextlib
+import threading
+from unittest.mock import Mock
 
 import pytest
 
+from counter.api import selection
 from counter.node.mutex import Mutex
+from counter.store import snapshots
 from tests.api.callers import bearer
-from tests.helpers import Client, connect, wait_until
+from tests.helpers import DEADLINE_S, Client, apply, connect, get_problem, wait_until
 
 CONNECTIONS = 20
 UNKNOWN_ID = "01234567-89ab-8def-8000-000000000001"
@@ -46,6 +50,27 @@ def test_a_flood_takes_only_the_callers_share(node, line, token, share, monkeypa
         assert node.post("/increment", headers=bearer("owner")).ok
         if token != "owner":
             assert node.get("/count?fresh=true", headers=bearer("owner")).ok
+
+
+def test_large_reports_take_only_the_callers_share(node, monkeypatch):
+    may_go_on = threading.Event()
+    pause = Mock(side_effect=lambda _seconds: may_go_on.wait(DEADLINE_S))
+    monkeypatch.setattr(selection, "time", Mock(sleep=pause))
+    monkeypatch.setattr(snapshots, "COUNTERS_PER_PAGE", 1)
+    apply(node.app.store, {"acme/a": 1, "acme/b": 1, "acme/c": 1})
+
+    head = b"GET /sum HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer acme\r\n\r\n"
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(connect(node)) for _ in range(9)]
+        for connection in connections:
+            connection.sendall(head)
+        wait_until(lambda: len(pause.call_args_list) == 9)
+
+        assert get_problem(node.get("/sum", headers=bearer("acme"))) == (503, "connections-full")
+        assert node.get("/sum?prefix=acme/a", headers=bearer("acme")).ok, "it has only one page"
+
+        may_go_on.set()  # The nine reports keep their places for their third pages.
+        assert [connection.recv(12) for connection in connections] == [b"HTTP/1.1 200"] * 9
 
 
 def test_a_finished_request_frees_its_place_although_its_connection_stays_open(node):
