@@ -2,6 +2,7 @@
 
 import pytest
 
+from counter.api import export
 from tests.helpers import UNREACHABLE, connect, get_problem
 
 
@@ -103,6 +104,15 @@ def test_csv_has_a_length_for_clients_without_chunked_encoding(node):
         head, _, body = response.read().partition(b"\r\n\r\n")
     assert b"Content-Length: %d" % len(body) in head.splitlines()
     assert body.count(b"\n") == 6  # the header and five counters
+
+
+def test_csv_of_many_chunks_is_the_same_in_both_versions_of_http(node, monkeypatch):
+    monkeypatch.setattr(export, "MIN_CHUNK_BYTES", 1)
+    with connect(node) as connection, connection.makefile("rb") as response:
+        connection.sendall(b"GET /counts?format=csv HTTP/1.0\r\n\r\n")
+        head, _, body = response.read().partition(b"\r\n\r\n")
+    assert b"Content-Length: %d" % len(body) in head.splitlines()
+    assert body == node.get("/counts?format=csv").content
 
 
 def test_a_joining_node_rejects_csv(start_node):
