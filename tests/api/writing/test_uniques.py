@@ -33,7 +33,7 @@ def test_every_total_is_a_union(clock, node):
 
     acme = node.get(f"/count/{USERS}?last=2").json()
     assert acme["windows"] == [["2027-01-14T00:00:00Z", 2], ["2027-01-15T00:00:00Z", 1]]
-    assert acme["total"] == 2  # alice and bob
+    assert acme["count"] == acme["total"] == 2  # alice and bob
 
     both = node.get("/sum?prefix=users/&last=2").json()
     assert both["windows"] == [["2027-01-14T00:00:00Z", 2], ["2027-01-15T00:00:00Z", 2]]
@@ -58,7 +58,7 @@ def test_every_response_says_whether_it_is_an_estimate(clock, node):
 
     assert not add(["one more"])["exact"]
     assert not any(node.get(path).json()["exact"] for path in paths)
-    assert not node.get(f"/count/{USERS}?from=2027-01-13&to=2027-01-14").json()["exact"]
+    assert node.get(f"/count/{USERS}?from=2027-01-13&to=2027-01-14").json()["exact"]
     assert node.get("/counts?format=csv").text.endswith(",10001,false\n")
 
 
