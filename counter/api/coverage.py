@@ -10,6 +10,7 @@ begins. Together they check every match, so one of them fails if the listing wou
 """
 
 import math
+from collections.abc import Collection
 from functools import cached_property
 
 from counter.api import readiness
@@ -23,26 +24,28 @@ from counter.node.node import Node
 
 
 class Coverage:
-    """What the checks need to know about the matches that a report has met so far.
-
-    Attributes:
-        keeps: For each suffix, the fewest past windows that a match keeps, or 0 without a period.
-    """
+    """What the checks need to know about the matches that a report has met so far."""
 
     def __init__(self, node: Node, criteria: Criteria, now: float) -> None:
-        self.keeps: dict[Suffix, int] = {}
+        # For each suffix, the fewest past windows that a match keeps, or 0 without a period.
+        self._keeps: dict[Suffix, int] = {}
         self._node = node
         self._calendar = node.store.calendar
         self._cutoffs = node.store.cutoffs
         self._criteria = criteria
         self._now = now
 
+    @property
+    def suffixes(self) -> Collection[Suffix]:
+        """The suffixes of the matches so far."""
+        return self._keeps.keys()
+
     def add(self, counter: str, suffix: Suffix) -> None:
         """Record a matching counter."""
         period = self._criteria.period
         keep = windows_to_keep(self._cutoffs.policy, counter, suffix) if period else 0
-        if keep < self.keeps.get(suffix, math.inf):
-            self.keeps[suffix] = keep
+        if keep < self._keeps.get(suffix, math.inf):
+            self._keeps[suffix] = keep
 
     @cached_property
     def windows(self) -> range:
@@ -53,16 +56,16 @@ class Coverage:
 
     def common_suffix(self) -> Suffix:
         """Return the suffix in ?window, or else of the matches. Raises Invalid if those differ."""
-        if len(self.keeps) > 1:
-            choices = " or window=".join(sorted(suffix.text for suffix in self.keeps))
+        if len(self._keeps) > 1:
+            choices = " or window=".join(sorted(suffix.text for suffix in self._keeps))
             raise Invalid(f"several kinds of counter match; add window={choices}")
-        return self._criteria.suffix or next(iter(self.keeps))
+        return self._criteria.suffix or next(iter(self._keeps))
 
     def check(self) -> None:
         """Raise Rejected if the period does not suit the matches, or a window may be missing."""
         self._check_clock()
         period = self._criteria.period
-        if period and (self.keeps or self._criteria.suffix):
+        if period and (self._keeps or self._criteria.suffix):
             suffix = self.common_suffix()
             first_kept = self._kept_by_all(suffix).start
             if self.windows.start < first_kept:
@@ -72,7 +75,7 @@ class Coverage:
 
     def _check_clock(self) -> None:
         """Raise Rejected if this node's clock cannot be trusted to find the current windows."""
-        if any(suffix.width is not PLAIN for suffix in self.keeps):
+        if any(suffix.width is not PLAIN for suffix in self._keeps):
             readiness.require_clock(self._node)
 
         criteria = self._criteria
@@ -94,7 +97,7 @@ class Coverage:
 
     def _kept_by_all(self, suffix: Suffix) -> range:
         """Return the windows that no counter under the prefixes has lost, even an expired one."""
-        keep = self.keeps.get(suffix)
+        keep = self._keeps.get(suffix)
         if keep is None:
             prefixes = self._criteria.readable_prefixes
             keep = min(windows_to_keep(self._cutoffs.policy, each, suffix) for each in prefixes)

@@ -22,6 +22,7 @@ class Criteria:
         pattern: The regex for ?match.
         suffix: The suffix in ?window.
         period: The period, which only counters with windows can have.
+        group_of: With ?by, the function that names a counter's group.
     """
 
     prefix: str
@@ -29,6 +30,7 @@ class Criteria:
     pattern: re.Pattern[str] | None
     suffix: Suffix | None
     period: Period | None
+    group_of: groups.GroupOf | None
 
     def matches(self, counter: str, suffix: Suffix) -> bool:
         """Return whether a counter under one of the prefixes meets the other conditions."""
@@ -53,12 +55,17 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
     if period and suffix == NO_SUFFIX:
         raise Invalid("a period matches only counters with windows")
 
+    group_of = None
+    if "by" in query:
+        group_of = groups.parse_grouping(query.get("match", f"{prefix}*"), query["by"])
+
     return Criteria(
         prefix=prefix,
         readable_prefixes=readable_prefixes,
         pattern=pattern,
         suffix=suffix,
         period=period,
+        group_of=group_of,
     )
 
 

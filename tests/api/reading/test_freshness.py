@@ -85,10 +85,11 @@ def test_every_read_says_that_the_node_is_joining(start_node):
 
 
 def test_a_listing_is_marked_as_joining_if_the_node_catches_up_during_it(start_node, monkeypatch):
-    def list_and_catch_up(*_, **_options):
+    def catch_up_and_view():
         node.app.joiner.become_ready()
-        return [], None
+        return view()
 
     node = start_node(peers=(UNREACHABLE,))
-    monkeypatch.setattr(node.app.store.snapshots, "take_page", list_and_catch_up)
+    view = node.app.store.snapshots.view
+    monkeypatch.setattr(node.app.store.snapshots, "view", catch_up_and_view)
     assert node.get("/counts").json()["joining"]
