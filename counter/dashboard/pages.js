@@ -6,7 +6,7 @@ import {create, styled} from "dashboard/dom.js";
 import {formatName} from "dashboard/format.js";
 import {Group, loadGroups, loadSites, loadSplits} from "dashboard/groups.js";
 import {Period} from "dashboard/periods.js";
-import {loadReport} from "dashboard/report.js";
+import {detectMixedMeters, loadReport} from "dashboard/report.js";
 import {createLink, createPageLink} from "dashboard/view.js";
 import {parseWallClock} from "dashboard/windows.js";
 
@@ -53,14 +53,13 @@ async function loadOverview(get, view, permissions) {
 
   const sites = await loadSites(get, permissions);
   const period = await loadPeriod(get, view, groups);
+  const shownGroups = view.filter ? groups : await leaveOutBookkeeping(get, groups);
   const loadTileReport = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
-  const reports = await Promise.all(groups.map(loadTileReport));
+  const reports = await Promise.all(shownGroups.map(loadTileReport));
 
-  // Each meter has its own tile, which the bookkeeping would only repeat.
-  const shownReports = view.filter ? reports : reports.filter(report => !isBookkeeping(report));
-  const elements = [styled("div", "tiles", ...createOrderedTiles(shownReports))];
+  const elements = [styled("div", "tiles", ...createOrderedTiles(reports))];
   if (sites.length > 0) elements.unshift(createSiteChoice(sites, view.filter));
-  if (shownReports.length < reports.length) elements.push(createBookkeepingLink());
+  if (shownGroups.length < groups.length) elements.push(createBookkeepingLink());
   if (hasMore) elements.push(createShowMore(view, TILE_LIMITS));
   return {period: reports.some(followsPeriod) ? period : null, elements};
 }
@@ -78,8 +77,15 @@ function createSiteChoice(sites, chosenFilter) {
   return create("nav", attributes, createChoice("", "All sites"), ...links);
 }
 
-function isBookkeeping({group, isListOnly}) {
-  return isListOnly && group.name.startsWith(BOOKKEEPING_PREFIX);
+/** Return the groups except for the bookkeeping of meters, which would repeat the meters' tiles. */
+async function leaveOutBookkeeping(get, groups) {
+  const shownGroups = [];
+  for (const group of groups) {
+    const hasPrefix = group.name.startsWith(BOOKKEEPING_PREFIX);
+    const isBookkeeping = hasPrefix && (await detectMixedMeters(get, group));
+    if (!isBookkeeping) shownGroups.push(group);
+  }
+  return shownGroups;
 }
 
 function createBookkeepingLink() {

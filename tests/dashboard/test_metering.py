@@ -50,6 +50,13 @@ def test_overview_links_to_the_counters_that_it_leaves_out(page, node):
     wait_until(lambda: sorted(page.read_all(".value")) == ["1", "2", "300", "5,000", "7"])
 
 
+def test_counters_that_the_overview_leaves_out_are_not_added_up(page, node):
+    page.open(node)
+    urls = page.browser.execute_script("return performance.getEntries().map(each => each.name)")
+    assert any("sum?match=tokens" in url for url in urls)
+    assert not any("sum?match=meters" in url for url in urls)
+
+
 def test_first_month_has_no_chart(page, node):
     page.open(node)
     assert page.read_all(".chart") == []

@@ -100,3 +100,48 @@ def test_first_day_is_not_compared_with_an_empty_past(page, noon, node):
     node.post("/increments", json={"views/home@1d": 1, "tokens/acme@1mo": 5})
     page.open(node)
     assert [card["change"] for card in page.read_cards().values()] == ["", ""]
+
+
+def test_period_is_cut_to_the_shortest_of_several_keep_rules(page, start_at, monkeypatch):
+    monkeypatch.setattr("counter.api.selection.COUNTERS_PER_PAGE", 1)
+    node = start_at("2026-12-15T12:00+00:00", keep=["a/1@1d=40", "a/2@1d=30", "a/3@1d=20"])
+    for name in "a/1@1d", "a/2@1d", "a/3@1d":
+        count(node, name, {"2026-11-26": 1})
+    count(node, "a/1@1d", {"2026-11-10": 100})
+
+    card = read_card(page, node, "period=last-month")
+    assert card["total"] == "3"
+    assert card["notes"] == ["Only since 25 Nov 2026: older counts are no longer kept."]
+
+
+def list_sums(page):
+    """Return the query of each different request for a sum, from its parameter `from` on."""
+    urls = page.browser.execute_script("return performance.getEntries().map(each => each.name)")
+    return sorted({url[url.index("from=") :] for url in urls if "/sum?" in url})
+
+
+def test_chart_and_comparison_share_one_request(page, start_at):
+    node = start_at("2026-12-15T12:00+00:00")
+    count(node, "tokens/acme@1mo", {"2026-10": 200, "2026-11": 300, "2026-12": 7})
+    card = read_card(page, node, "period=this-month")
+    assert (card["change"], len(card["bars"])) == ("so far, vs. 300 in November 2026", 14)
+    assert list_sums(page) == ["from=2025-11-01&to=2026-12-01", "from=2026-12-01"]
+
+
+def test_year_is_requested_only_once(page, start_at):
+    node = start_at("2026-12-15T12:00+00:00")
+    count(node, "views/home@1d", {"2026-10-01": 200, "2026-12-15": 7})
+    assert read_card(page, node, "period=12-months")["total"] == "207"
+    assert list_sums(page) == ["from=2025-01-01&to=2025-12-15", "from=2026-01-01"]
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+def test_narrow_bars_have_no_gaps(page, noon, node, width):
+    count(node, "views/home@1d", {"2026-12-01": 1})
+    page.set_layout(width, "light")
+    page.open(node, "period=12-months")
+    script = "return arguments[0].getBoundingClientRect().width"
+    bar, column = (
+        page.browser.execute_script(script, page.find(f".bars {tag}")) for tag in ("i", "li")
+    )
+    assert bar == column
