@@ -126,6 +126,14 @@ def test_export_that_is_cut_short_prints_nothing(run, scripted_node, one_round):
     assert (status, output) == (69, "")
 
 
+def test_export_that_is_cut_short_is_repeated_and_printed_once(run, scripted_node, monkeypatch):
+    monkeypatch.setattr("counter_client.node.PIECE_BYTES", 4)
+    monkeypatch.setattr("counter_client.spool.PIECE_BYTES", 4)
+    whole = response(200, {"the": "rows"}, content_type="text/csv", Connection="close")
+    status, output, _ = run("export", "--servers", scripted_node(whole[:-1], whole))
+    assert (status, output) == (0, '{"the": "rows"}')
+
+
 def test_failed_export_does_not_pass_for_an_empty_one(load):
     assert load().status == 1
     assert load("name,start,count") == (0, "rows imported: 0\n", "")
