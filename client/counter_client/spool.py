@@ -30,7 +30,9 @@ def _store(piece: bytes) -> IO[bytes]:
             file.seek(0)  # This also flushes, and so finds out whether the disk is full.
             stack.pop_all()
             return file
-    except OSError:  # The temporary folder is missing, read-only or full.
+    except (
+        OSError
+    ):  # The temporary folder is missing, read-only or full, or too many files are open.
         return io.BytesIO(piece)
 
 

@@ -5,8 +5,8 @@ altogether. The sum of views/ over 90 days would then lack views/b. A period the
 within the retention of every counter that matches, and of every counter that used to match. That
 is checked after each page is copied, because windows may expire while a report is being read.
 
-A response of a listing checks only the counters up to its `next`, where the following response
-begins. Together they check every match, so one of them fails if the listing would be incomplete.
+Each response of a listing checks its own counters and the first one of the next response. Together
+they check every match, so one of them fails if the listing would be incomplete.
 """
 
 import math
@@ -24,11 +24,11 @@ from counter.node.node import Node
 
 
 class Coverage:
-    """What the checks need to know about the matches that a report has met so far."""
+    """Records a report's matches, and checks that all of them keep its period."""
 
     def __init__(self, node: Node, criteria: Criteria, now: float) -> None:
         # For each suffix, the fewest past windows that a match keeps, or 0 without a period.
-        self._keeps: dict[Suffix, int] = {}
+        self._shortest_keeps: dict[Suffix, int] = {}
         self._node = node
         self._calendar = node.store.calendar
         self._cutoffs = node.store.cutoffs
@@ -38,34 +38,36 @@ class Coverage:
     @property
     def suffixes(self) -> Collection[Suffix]:
         """The suffixes of the matches so far."""
-        return self._keeps.keys()
+        return self._shortest_keeps.keys()
 
-    def add(self, counter: str, suffix: Suffix) -> None:
+    def record(self, counter: str, suffix: Suffix) -> None:
         """Record a matching counter."""
         period = self._criteria.period
         keep = windows_to_keep(self._cutoffs.policy, counter, suffix) if period else 0
-        if keep < self._keeps.get(suffix, math.inf):
-            self._keeps[suffix] = keep
+        if keep < self._shortest_keeps.get(suffix, math.inf):
+            self._shortest_keeps[suffix] = keep
 
     @cached_property
     def windows(self) -> range:
-        """The windows of the period, which stay the same for the whole report. Raises Rejected."""
+        """The period's windows, fixed at first use from the matches so far. Raises Rejected."""
         assert self._criteria.period
+        self._check_clock()
         suffix = self.common_suffix()
         return self._criteria.period.windows(suffix, self._kept_by_all(suffix))
 
     def common_suffix(self) -> Suffix:
         """Return the suffix in ?window, or else of the matches. Raises Invalid if those differ."""
-        if len(self._keeps) > 1:
-            choices = " or window=".join(sorted(suffix.text for suffix in self._keeps))
+        if len(self._shortest_keeps) > 1:
+            choices = " or window=".join(sorted(suffix.text for suffix in self._shortest_keeps))
             raise Invalid(f"several kinds of counter match; add window={choices}")
-        return self._criteria.suffix or next(iter(self._keeps))
+        return self._criteria.suffix or next(iter(self._shortest_keeps))
 
     def check(self) -> None:
         """Raise Rejected if the period does not suit the matches, or a window may be missing."""
         self._check_clock()
         period = self._criteria.period
-        if period and (self._keeps or self._criteria.suffix):
+        is_width_known = self.suffixes or self._criteria.suffix
+        if period and is_width_known:
             suffix = self.common_suffix()
             first_kept = self._kept_by_all(suffix).start
             if self.windows.start < first_kept:
@@ -75,7 +77,7 @@ class Coverage:
 
     def _check_clock(self) -> None:
         """Raise Rejected if this node's clock cannot be trusted to find the current windows."""
-        if any(suffix.width is not PLAIN for suffix in self._keeps):
+        if any(suffix.width is not PLAIN for suffix in self._shortest_keeps):
             readiness.require_clock(self._node)
 
         criteria = self._criteria
@@ -97,7 +99,7 @@ class Coverage:
 
     def _kept_by_all(self, suffix: Suffix) -> range:
         """Return the windows that no counter under the prefixes has lost, even an expired one."""
-        keep = self._keeps.get(suffix)
+        keep = self._shortest_keeps.get(suffix)
         if keep is None:
             prefixes = self._criteria.readable_prefixes
             keep = min(windows_to_keep(self._cutoffs.policy, each, suffix) for each in prefixes)

@@ -81,8 +81,9 @@ function createSiteChoice(sites, chosenFilter) {
 async function leaveOutBookkeeping(get, groups) {
   const shownGroups = [];
   for (const group of groups) {
-    const hasPrefix = group.name.startsWith(BOOKKEEPING_PREFIX);
-    const isBookkeeping = hasPrefix && (await detectMixedMeters(get, group));
+    // If the request fails, the group gets a tile, which shows the error.
+    const hasPrefix = !group.isCounter && group.name.startsWith(BOOKKEEPING_PREFIX);
+    const isBookkeeping = hasPrefix && (await detectMixedMeters(get, group).catch(() => false));
     if (!isBookkeeping) shownGroups.push(group);
   }
   return shownGroups;

@@ -8,7 +8,6 @@ import pytest
 
 from counter.api import selection
 from counter.node.mutex import Mutex
-from counter.store import snapshots
 from tests.api.callers import bearer
 from tests.helpers import DEADLINE_S, Client, apply, connect, get_problem, wait_until
 
@@ -56,7 +55,7 @@ def test_large_reports_take_only_the_callers_share(node, monkeypatch):
     may_go_on = threading.Event()
     pause = Mock(side_effect=lambda _seconds: may_go_on.wait(DEADLINE_S))
     monkeypatch.setattr(selection, "time", Mock(sleep=pause))
-    monkeypatch.setattr(snapshots, "COUNTERS_PER_PAGE", 1)
+    monkeypatch.setattr(selection, "COUNTERS_PER_PAGE", 1)
     apply(node.app.store, {"acme/a": 1, "acme/b": 1, "acme/c": 1})
 
     head = b"GET /sum HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer acme\r\n\r\n"
