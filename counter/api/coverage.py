@@ -49,13 +49,17 @@ class Coverage:
 
     @cached_property
     def windows(self) -> range:
-        """The period's windows, fixed at first use from the matches so far. Raises Rejected."""
+        """The period's windows. Raises Rejected.
+
+        The first use fixes them from the matches so far, and check() tests later matches against
+        them. Unless ?window gives the width, at least one match must have been recorded.
+        """
         assert self._criteria.period
         self._check_clock()
-        suffix = self.common_suffix()
+        suffix = self.require_one_suffix()
         return self._criteria.period.windows(suffix, self._kept_by_all(suffix))
 
-    def common_suffix(self) -> Suffix:
+    def require_one_suffix(self) -> Suffix:
         """Return the suffix in ?window, or else of the matches. Raises Invalid if those differ."""
         if len(self._shortest_keeps) > 1:
             choices = " or window=".join(sorted(suffix.text for suffix in self._shortest_keeps))
@@ -68,7 +72,7 @@ class Coverage:
         period = self._criteria.period
         is_width_known = self.suffixes or self._criteria.suffix
         if period and is_width_known:
-            suffix = self.common_suffix()
+            suffix = self.require_one_suffix()
             first_kept = self._kept_by_all(suffix).start
             if self.windows.start < first_kept:
                 raise window_expired(self._calendar, suffix, first_kept)
