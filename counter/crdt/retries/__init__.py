@@ -15,7 +15,6 @@ The other modules fit ten million records into little memory, and can be skipped
     pages.py          About a hundred records, compressed, as they are kept, saved and sent.
     keylog.py         All the pages of a node.
     key_index.py      Finds the page that has a key's record.
-    legacy.py         Converts the records of versions 4.0 and 4.1, which had no pages.
 
 api/idempotency.py parses the headers, and computes the hashes.
 """
