@@ -235,7 +235,7 @@ def test_a_visitor_cannot_make_an_import_overwrite_another_site(load, counters):
     theirs = "campaigns/site:docs/spring@1d"
     counters.increment(theirs, 700, at=day(3))
     load([*DAYS_AROUND, log_line(), log_line("/?utm_campaign=site:docs/spring")], SITE)
-    assert list_counts(counters) == {ABOUT: 1, theirs: 700}
+    assert list_counts(counters) == {ABOUT: 1, "views/@1d": 1, theirs: 700}
 
 
 def test_a_host_in_the_log_cannot_control_the_terminal(load):
