@@ -25,7 +25,8 @@ def escape_segment(text: str) -> str:
 
 def split(name: str) -> list[str]:
     """Return the unescaped segments of a counter name, without its window."""
-    return [_unescape(segment) for segment in strip_window(name).split("/")]
+    segments = strip_window(name).split("/")
+    return [*map(_unescape, segments[:2]), *map(_unescape_if_valid, segments[2:])]
 
 
 def list_other_beginnings(customer: str) -> list[str]:
@@ -93,6 +94,14 @@ def _list_meanings(spelling: str) -> tuple[str, str]:
 
 def _unescape(segment: str) -> str:
     return unquote(segment, errors="surrogatepass")
+
+
+def _unescape_if_valid(segment: str) -> str:
+    """Leave a dimension such as caf%E9 as it is, so that it blocks no other customer's invoice."""
+    try:
+        return _unescape(segment)
+    except UnicodeError:
+        return segment
 
 
 def _customer_segment(name: str) -> str:
