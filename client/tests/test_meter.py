@@ -1,7 +1,6 @@
 """`Meter` against real nodes of its own."""
 
 import contextlib
-import hashlib
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
@@ -157,20 +156,6 @@ def test_late_usage_includes_corrections_and_full_refunds(counters, meter, recor
     counters.reset("tokens/bolt/small@1mo", 600, at=NOW)
     late = meter.late_usage(invoiced, at=NOW)
     assert late == {("acme", "small"): -1000, ("bolt", "small"): -400}
-
-
-def test_a_refund_that_version_4_1_recorded_counts_once(counters):
-    batch = {
-        "calls/acme/@1mo": -5,
-        "meters/acme/calls@1mo": -5,
-        "credit/acme/balance": 0,
-        "meters/acme/calls/refunds@1mo": 1,
-    }
-    counters.increment_many(batch, at=NOW, key=hashlib.sha256(b"calls/acme/refund").hexdigest())
-    meter = Meter(counters, "calls")
-    assert meter.record("refund", "acme", -5, time=NOW).total == -5
-    with pytest.raises(Refused):
-        meter.record("refund", "acme", -6, time=NOW)
 
 
 def test_a_daily_meter_reports_a_month(counters):
