@@ -126,3 +126,9 @@ def test_the_encoder_of_the_javascript_example_agrees_with_the_client():
     """
     output = run_program("node", "--input-type=module", "-e", script, encoding="utf-8")
     assert json.loads(output) == [escape_segment(text) for text in texts]
+
+
+def test_a_dimension_that_is_not_utf8_blocks_no_invoice(counters, meter):
+    meter.record(1, "bolt", 5, time=NOW, dimensions={"model": "large"})
+    counters.increment("tokens/acme/caf%E9@1mo")  # "café" from an encoder for Latin-1
+    assert meter.usage(at=NOW) == {("acme", "caf%E9"): 1, ("bolt", "large"): 5}
