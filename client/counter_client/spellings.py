@@ -24,9 +24,9 @@ def escape_segment(text: str) -> str:
 
 
 def split(name: str) -> list[str]:
-    """Return the unescaped segments of a counter name, without its window."""
-    segments = strip_window(name).split("/")
-    return [*map(_unescape, segments[:2]), *map(_unescape_if_valid, segments[2:])]
+    """Return the unescaped segments of a counter name, without its window. Raises ValueError."""
+    _require_valid_customer(name)
+    return [_unescape_if_valid(segment) for segment in strip_window(name).split("/")]
 
 
 def list_other_beginnings(customer: str) -> list[str]:
@@ -60,6 +60,7 @@ def require_usual_spelling(customer: str, names: Iterable[str]) -> None:
     """
     usual = escape_segment(customer)
     for name in names:
+        _require_valid_customer(name)
         spelling = _customer_segment(name)
         if spelling == usual or customer not in _list_meanings(spelling):
             continue
@@ -78,6 +79,9 @@ def require_one_spelling_each(names: Iterable[str]) -> None:
     that two services have delivered may have counted under both.
     """
     name_by_spelling = {_customer_segment(name): name for name in names}
+    for name in name_by_spelling.values():
+        _require_valid_customer(name)
+
     customers = Counter(map(_unescape, name_by_spelling))
     for spelling, name in name_by_spelling.items():
         literally, with_spaces = _list_meanings(spelling)
@@ -102,6 +106,14 @@ def _unescape_if_valid(segment: str) -> str:
         return _unescape(segment)
     except UnicodeError:
         return segment
+
+
+def _require_valid_customer(name: str) -> None:
+    """Raise ValueError for a customer such as caf%E9, whose usage may be missing from "café"."""
+    try:
+        _unescape(_customer_segment(name))
+    except UnicodeError:
+        raise ValueError(f"{name} does not spell its customer in UTF-8; {ADVICE}") from None
 
 
 def _customer_segment(name: str) -> str:

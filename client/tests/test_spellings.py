@@ -132,3 +132,11 @@ def test_a_dimension_that_is_not_utf8_blocks_no_invoice(counters, meter):
     meter.record(1, "bolt", 5, time=NOW, dimensions={"model": "large"})
     counters.increment("tokens/acme/caf%E9@1mo")  # "café" from an encoder for Latin-1
     assert meter.usage(at=NOW) == {("acme", "caf%E9"): 1, ("bolt", "large"): 5}
+
+
+def test_a_customer_that_is_not_utf8_is_named(counters, meter):
+    meter.record(1, "bolt", 5, time=NOW, dimensions={"model": "large"})
+    counters.increment("tokens/caf%E9/large@1mo")
+    with pytest.raises(ValueError, match="tokens/caf%E9/large@1mo does not spell its customer"):
+        meter.usage(at=NOW)
+    assert meter.usage("bolt", at=NOW) == {("bolt", "large"): 5}
