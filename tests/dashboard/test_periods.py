@@ -112,6 +112,8 @@ def test_period_is_cut_to_the_shortest_of_several_keep_rules(page, start_at, mon
     card = read_card(page, node, "period=last-month")
     assert card["total"] == "3"
     assert card["notes"] == ["Only since 25 Nov 2026: older counts are no longer kept."]
+    card = read_card(page, node, "period=2026-10-01..2026-10-31")
+    assert card["notes"] == ["Counts are kept only since 25 Nov 2026."]
 
 
 def list_sums(page):
