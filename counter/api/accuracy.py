@@ -1,4 +1,9 @@
-"""The field `exact`, which a response has if one of its counts could be an estimate."""
+"""The response field `exact`, which tells a client whether it has been given an estimate.
+
+orders            {"count": 25000}                   Ordinary counts are always exact.
+users@1d:unique   {"count": 42, "exact": true}       So are unique counts up to 10,000.
+users@1d:unique   {"count": 25000, "exact": false}   Larger unique counts are estimates.
+"""
 
 from collections.abc import Mapping
 
@@ -6,7 +11,12 @@ from counter.model.names import suffix_of
 
 
 def describe_accuracy(counts: Mapping[str, int]) -> dict[str, object]:
-    """Return the field `exact` for some counts by name, or no field if none can be an estimate."""
+    """Return the fields to add to a response that has these counts, given by counter name.
+
+    Returns:
+        {} if none of the counters is of a kind that has estimates. Otherwise {"exact": True} if
+        all the counts are exact, and {"exact": False} if at least one is an estimate.
+    """
     are_exact = []
     for name, count in counts.items():
         kind = suffix_of(name).kind

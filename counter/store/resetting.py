@@ -1,6 +1,10 @@
-"""Applying a reset or a deletion. crdt/resets.py explains the rows that they write.
+"""Applying a reset or a deletion.
 
-Each function needs the store's lock, writes under the id `writer`, and takes `now` as Unix time.
+Neither removes any row. Both write *baselines*, which say how much of each subtotal no longer
+counts; crdt/resets.py has a worked example. garbage.py removes the erased subtotals later.
+
+Both functions need the store's lock. `writer` is the id under which they write their rows, and
+`now` is the Unix time in seconds, which selects the window of an entry that has no time of its own.
 """
 
 from counter.crdt import blocks
@@ -11,8 +15,8 @@ from counter.store.state import State
 
 
 def reset(state: State, writer: str, write: Write, now: float) -> None:
-    """Erase what has been added to the windows of a write's entries, and set the new values."""
-    values = write.sum_amounts(state.calendar, now)
+    """Set the window of each entry to the entry's amount, erasing what it had counted so far."""
+    values = write.sum_amounts(state.calendar, now)  # Entries for the same window are added up.
 
     to_erase: list[tuple[AnySubtotal, int]] = []
     for counter, window in values:
@@ -26,13 +30,14 @@ def reset(state: State, writer: str, write: Write, now: float) -> None:
 
 
 def delete(state: State, writer: str, write: Write, now: float) -> None:
-    """Erase every window of the counters of a write's entries."""
+    """Erase all windows of each entry's counter."""
     for entry in write.entries:
         counter = entry.name.counter
 
-        # Suppose that requests/alice@1h has expired, and Alice then asks to be erased. Her name may
-        # still be in unused parts of the data files, which nodes vacuum only after they have seen a
-        # deletion; see disk/erasure.py. So the counter is created, to have something to delete.
+        # Deleting a counter that does not exist must still erase its name from the data files. For
+        # example, requests/alice@1h may have expired, and yet remain in unused parts of the files.
+        # A node cleans those parts only after it has seen a counter being deleted (see
+        # disk/erasure.py), so create the counter first. A node that is full of rows skips this.
         if not state.index.of(counter) and not capacity.has_too_many_rows(state):
             state.sums.create(writer, counter, entry.window(state.calendar, now), amount=0)
 
