@@ -1,6 +1,6 @@
 """Applying a reset or a deletion.
 
-Neither removes any row. Both write *baselines*, which say how much of each subtotal no longer
+Neither removes a subtotal. Both write *baselines*, which say how much of each subtotal no longer
 counts; crdt/resets.py has a worked example. garbage.py removes the erased subtotals later.
 
 Both functions need the store's lock. `writer` is the id under which they write their rows, and
@@ -37,7 +37,8 @@ def delete(state: State, writer: str, write: Write, now: float) -> None:
         # Deleting a counter that does not exist must still erase its name from the data files. For
         # example, requests/alice@1h may have expired, and yet remain in unused parts of the files.
         # A node cleans those parts only after it has seen a counter being deleted (see
-        # disk/erasure.py), so create the counter first. A node that is full of rows skips this.
+        # disk/erasure.py), so create the counter first. If this node has no room for another row,
+        # the counter is not created, and the name may remain in the files.
         if not state.index.of(counter) and not capacity.has_too_many_rows(state):
             state.sums.create(writer, counter, entry.window(state.calendar, now), amount=0)
 
