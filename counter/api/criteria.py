@@ -44,7 +44,7 @@ class Criteria:
 def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
     """Return the criteria in a request. Raises Rejected if they are invalid or not permitted."""
     query = request.query
-    prefix = _parse_prefix(query)
+    prefix = parse_prefix(query)
     readable_prefixes = request.grant.readable_under(prefix)
     if not readable_prefixes:
         raise request.grant.denial(f"read any counter that matches {prefix}*")
@@ -69,7 +69,7 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
     )
 
 
-def _parse_prefix(query: Query) -> str:
+def parse_prefix(query: Query) -> str:
     """Return the prefix of the names to report, spelled canonically: views@24h is views@1d."""
     if "prefix" in query and "match" in query:
         raise Invalid("give either prefix or match")
