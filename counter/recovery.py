@@ -1,19 +1,26 @@
 """The commands backup, restore and export. They work on files, and never contact a node.
 
-A restore replaces the data file of one stopped node. To restore a cluster, stop all nodes, restore
-the same backup on each, and start them. No node is then ever ready without the counts.
+    counter-server backup backup.db --data counts.db     while the node is running
+    counter-server restore backup.db --data counts.db    while the node is stopped
+    counter-server export backup.db views/
+
+To restore a cluster, stop all nodes, restore the same backup on each, and start them. No node is
+then ever ready without the counts. disk/backups.py does the copying.
 """
 
+import os
 import shutil
 import sys
+import threading
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
 from counter.api import criteria, export
 from counter.api.params import Query
 from counter.cluster.cluster import Cluster
-from counter.cluster.incarnations import OWN_INCARNATION
 from counter.config import Config
 from counter.crdt.table import new_id
 from counter.disk import backups, database, datafile, sidecars
@@ -24,101 +31,209 @@ from counter.node.keep_rules import RuleKeeper
 from counter.process.system import Clock
 from counter.store.store import Store
 
-MAX_AGE_S = 3 * datafile.MEMBERS_INTERVAL_S  # Even an idle node saves once in each interval.
+MAX_AGE_S = 3 * datafile.REFRESH_INTERVAL_S  # Even an idle node saves once in each interval.
+SLOW_STEP_S = 2.0  # A step that takes longer says what it is doing.
+
+
+# Backup
 
 
 def back_up(config: Config, destination: str) -> bool:
-    """Copy --data to a new file or to standard output. Return False if it may lack writes."""
+    """Copy --data to a new file or to standard output. Return False if it may lack writes.
+
+    Raises:
+        DataFileError: --data is unusable, or the destination exists or cannot be written.
+        ConfigError: --data is missing or of another version, or the output would be garbled.
+    """
     path = _require_data(config)
     started_at = time.time()
     with database.explain_errors(path):
         is_in_use = sidecars.is_locked(path)
 
-    if destination == backups.STANDARD_STREAM:
-        if sys.stdout.isatty():
-            raise ConfigError("a terminal would garble the backup; redirect it, and leave out -t")
-        with backups.scratch_copy(path, path) as (copy, meta):
-            with copy.open("rb") as file, _open_standard_output() as output:
-                shutil.copyfileobj(file, output)
-    else:
-        meta = backups.back_up(path, destination)
+    with _step(f"copying and verifying {path}"):
+        if destination == backups.STANDARD_STREAM:
+            meta = _print_backup(path)
+        else:
+            meta = backups.back_up(path, destination)
 
-    print(f"backed up the counts that were saved at {_format_time(meta)}", file=sys.stderr)
-    doubts = _list_doubts(meta, config, started_at)
-    if not is_in_use:
-        doubts.append(f"no running node is using {path}")
-    for doubt in doubts:
-        print(f"the backup may lack writes: {doubt}", file=sys.stderr)
+    doubts = list_doubts(meta, is_in_use=is_in_use, now=started_at)
+    _say(f"backed up the counts that were saved at {_format_time(meta)}")
+    if doubts:
+        _say(f"the backup is usable, but may lack writes: {'; '.join(doubts)}")
     return not doubts
 
 
-def _list_doubts(meta: Meta, config: Config, now: float) -> list[str]:
-    """Return the signs in a data file that the cluster has writes which the file lacks."""
-    doubts = []
+def list_doubts(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
+    """Return the signs that a cluster may have writes which a node's data file lacks.
+
+    Args:
+        meta: The file's metadata.
+        is_in_use: Whether a node holds the file's lock.
+        now: The Unix time at which the file was copied.
+    """
+    doubts = list(meta.doubts)
     if not meta.vector:
         doubts.append("it has no counts at all")
-    if abs(now - meta.saved_at) > MAX_AGE_S:
-        doubts.append("a node saves every minute, so saving has stopped or a clock was wrong")
-
-    members = [member for member in meta.members if not member.has_left]
-    if any(member.missing_seeds for member in members):
-        doubts.append("a node had not reached all of its --peers")
-    for member in members:
-        if member.address != OWN_INCARNATION and member.silent_s > config.peer_timeout:
-            doubts.append(f"{member.address} had been silent for {member.silent_s:.0f} s")
+    if not is_in_use:
+        doubts.append("no running node is using the data file")
+    elif meta.clock_time and abs(now - meta.clock_time) > MAX_AGE_S:
+        doubts.append("a node saves every minute, so saving has stopped")
     return doubts
 
 
+def _print_backup(path: str) -> Meta:
+    with _open_standard_output() as output:
+        if output.isatty():
+            raise ConfigError("a terminal would garble the backup; redirect it, and leave out -t")
+        # On Windows, any two pipes look like the same file.
+        if sys.platform != "win32" and os.path.sameopenfile(output.fileno(), sys.stderr.fileno()):
+            raise ConfigError("messages would garble the backup; leave out 2>&1")
+
+        with backups.scratch_copy(path, beside=path) as (copy, meta), copy.open("rb") as file:
+            shutil.copyfileobj(file, output)
+    return meta
+
+
+# Restore
+
+
 def restore(config: Config, source: str) -> None:
-    """Replace --data with a backup, and keep the old file. A refusal changes nothing.
+    """Replace --data with a backup, and keep the old file. A refusal changes no count.
 
     Raises:
         DataFileError: A node is using --data, or the backup is damaged or empty.
         ConfigError: A node with these options would refuse the backup, or delete its windows.
     """
     path = _require_data(config)
-    with sidecars.lock(path), backups.scratch_copy(source, path) as (copy, meta):
+    _check_paths(source, path)
+    with sidecars.lock(path):
+        backups.give_to_owner(sidecars.beside(path, "lock"), path)
+        with _check_backup(config, source, path) as (copy, description):
+            with _step(f"replacing {path}"):
+                old_file = backups.install(copy, path)
+
+    print(f"restored {description}")
+    print("restore the same backup on every other node before you start any")
+    if old_file is None:
+        print(f"there was no {os.path.abspath(path)}, so check that this is the node's --data")
+    else:
+        print(
+            "once you have checked the counts, delete the folders before-restore-*, since they keep"
+            " even the customers that you erase"
+        )
+        print(f"until then, you can undo this by restoring the previous data file: {old_file}")
+
+
+def check_restore(config: Config, source: str) -> None:
+    """Raise the errors that restore() would, but allow a node to be running. Change nothing."""
+    path = _require_data(config)
+    _check_paths(source, path)
+    with _check_backup(config, source, path) as (_copy, description):
+        print(f"the backup can be restored, and has {description}")
+
+
+def _check_paths(source: str, path: str) -> None:
+    """Raise an error if --data cannot be the node's data file."""
+    sidecars.require_file_name(path)
+    if source == backups.STANDARD_STREAM:
+        return
+    if os.path.realpath(source) == os.path.realpath(path):
+        raise ConfigError(f"{path} is both the backup and --data; name the backup first")
+
+    # A node leaves a lock file beside its data file, whereas a backup has none.
+    source_has_lock = sidecars.beside(source, "lock").exists()
+    if source_has_lock and os.path.exists(path) and not sidecars.beside(path, "lock").exists():
+        raise ConfigError(
+            f"a node has used {source}, but none has used {path}, so the two look swapped;"
+            f" if they are not, move {path} aside"
+        )
+
+
+@contextmanager
+def _check_backup(config: Config, source: str, path: str) -> Iterator[tuple[Path, str]]:
+    """Yield a copy of a backup that a node with these options accepts, and a description of it."""
+    with _copy(source, beside=path) as (copy, meta):
         datafile.check_options("the backup", meta, config)
         store, rule_keeper = _load(copy, meta, config)
-        if not store.usage().counters:
+        counters = store.usage().counters
+        if counters == 0:
             raise DataFileError("the backup has no counters")
-        if counters := rule_keeper.list_shortened(tuple(meta.keep or ()), store.cutoffs.policy):
+        if shortened := rule_keeper.list_shortened(tuple(meta.keep), store.cutoffs.policy):
             raise ConfigError(
-                f"--keep would delete windows of {counters[0]} that the backup keeps;"
+                f"--keep would delete windows of {shortened[0]} that the backup keeps;"
                 " leave out --confirm-keep until you have checked the restored counts"
             )
-        old_file = backups.install(copy, path)
+        yield copy, f"the counts that were saved at {_format_time(meta)} (counters: {counters:,})"
 
-    print(f"restored the counts that were saved at {_format_time(meta)}")
-    if old_file:
-        print(f"to undo this, stop the node and restore its previous data file: {old_file}")
+
+# Export
 
 
 def print_csv(config: Config, source: str, prefix: str) -> None:
-    """Print the counters in a backup or a data file, in the format of `counter export`."""
+    """Print the counters in a backup or a data file, in the format of `counter export`.
+
+    The export has the windows that were kept when the file was saved, however long ago that was.
+
+    Raises:
+        DataFileError: The file is missing or damaged.
+        Invalid: The prefix has an invalid width.
+    """
     prefix = criteria.parse_prefix(Query(prefix=prefix))
     # A node cannot save while its file is being read, and copying is far faster than loading.
-    with backups.scratch_copy(source, config.data) as (copy, meta):
+    with _copy(source, beside=config.data) as (copy, meta):
         store, _ = _load(copy, meta, Config(time_zone=meta.time_zone))
 
-    snapshots = store.snapshots.take_together(store.list_counters(prefix), now=time.time())
+    as_of = min(time.time(), meta.saved_at)
+    snapshots = store.snapshots.take_together(store.list_counters(prefix), as_of)
     for snapshot in snapshots:  # Like a node, include future windows.
         snapshot.windows = range(snapshot.windows.start, MAX_TIME)
     has_estimates = any(snapshot.suffix.kind.has_estimates for snapshot in snapshots)
     texts = export.format_rows(snapshots, store.calendar, has_exact_column=has_estimates)
-    with _open_standard_output() as output:
+    with _step("printing the counts"), _open_standard_output() as output:
         output.writelines(text.encode() for text in texts)
+
+
+# Steps that the commands share
+
+
+@contextmanager
+def _copy(source: str, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
+    """Like backups.scratch_copy(), but say so if the copying takes long."""
+    with ExitStack() as stack:
+        name = "standard input" if source == backups.STANDARD_STREAM else source
+        with _step(f"copying and verifying {name}"):
+            copy_and_meta = stack.enter_context(backups.scratch_copy(source, beside=beside))
+        yield copy_and_meta
 
 
 def _load(copy: Path, meta: Meta, config: Config) -> tuple[Store, RuleKeeper]:
     """Load a file's counts and --keep rules, as a node with these options would."""
     node_id = new_id()
     store = Store(config, node_id, new_salt=new_id)
-    with database.explain_errors("the backup"), database.connect(str(copy)) as db:
-        store.merge(database.read_delta(db, meta))
+    with _step("loading the counts, which takes as long as the start of a node"):
+        with database.explain_errors("the backup"), database.connect(str(copy)) as db:
+            store.merge(database.read_delta(db, meta))
     rule_keeper = RuleKeeper(config, store, Cluster(config, node_id, Clock()))
-    rule_keeper.restore(meta.keep, meta.saved_at)
+    rule_keeper.restore(tuple(meta.keep))
     return store, rule_keeper
+
+
+@contextmanager
+def _step(activity: str) -> Iterator[None]:
+    """Say what the block is doing, if it takes longer than SLOW_STEP_S."""
+    timer = threading.Timer(SLOW_STEP_S, _say, [f"{activity} ..."])
+    timer.name = "slow-step"
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
+
+
+def _say(message: str) -> None:
+    """Print a line on standard error, since standard output may carry a backup or an export."""
+    print(message, file=sys.stderr)
 
 
 def _require_data(config: Config) -> str:
@@ -129,8 +244,10 @@ def _require_data(config: Config) -> str:
 
 def _open_standard_output() -> BinaryIO:
     """Return standard output with a buffer, without which a full disk could go unnoticed."""
+    if sys.stdout is None:
+        raise ConfigError("standard output is closed")
     return open(sys.stdout.fileno(), "wb", closefd=False)
 
 
 def _format_time(meta: Meta) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(meta.saved_at))
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(meta.clock_time or meta.saved_at))
