@@ -355,7 +355,7 @@ def erase_customer(counters: Counters, folder: Path, history: History) -> None:
 
 
 def back_up(folder: Path) -> None:
-    options = ["--data", folder / "node1.db", "--backup", folder / "backup.db"]
+    options = ["backup", folder / "backup.db", "--data", folder / "node1.db"]
     command = [sys.executable, ROOT / "counter_server.py", *options]
     subprocess.run(command, check=True, timeout=TIMEOUT_S)
 

@@ -114,3 +114,24 @@ def test_command_line_client_counts(python, start_process):
     )
     assert (result.returncode, result.stdout) == (0, "3\n"), result.stderr
     assert node.count("café") == 3
+
+
+def test_backup_restore_and_export_work_on_files_and_pipes(python, start_on_windows, tmp_path):
+    def run(line, input=b""):
+        command = [python, PROGRAM, *line.split(), "--data", "counts.db"]
+        options = {"cwd": tmp_path, "capture_output": True, "timeout": DEADLINE_S}
+        return subprocess.run(command, input=input, **options)
+
+    node = start_on_windows("--data", to_windows_path(tmp_path / "counts.db"))
+    assert node.client.post("/increment/orders?amount=42&durable=true&timeout=60").json()["durable"]
+    assert run("backup backup.db").returncode == 0
+    piped = run("backup -").stdout
+    assert run("restore --check -", input=piped).returncode == 0
+    assert b"is in use" in run("restore backup.db").stderr
+
+    assert node.client.post("/increment/orders?durable=true&timeout=60").json()["durable"]
+    node.send_signal(signal.SIGINT)
+    assert node.wait() == 0
+    assert run("restore -", input=piped).returncode == 0
+    assert run("export counts.db").stdout == b"name,start,count\norders,,42\n"
+    assert run("restore backup.db").returncode == 0

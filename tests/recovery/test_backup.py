@@ -1,0 +1,150 @@
+"""What `backup` and `export` print. tests/disk/test_backups.py covers the copying itself."""
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from counter import recovery
+from counter.commands import EXIT_MAY_LACK_WRITES
+from counter.disk import database
+from tests.disk.files import load, open_file, save, save_and_confirm
+from tests.helpers import DEADLINE_S, HOUR, PROGRAM, add, count, new_store, wait_until
+
+COMMAND = [sys.executable, PROGRAM]
+
+
+def run_in_process_of_its_own(line, **options):
+    options = {"stderr": subprocess.PIPE, "timeout": DEADLINE_S} | options
+    return subprocess.run([*COMMAND, *line.split()], **options)
+
+
+def test_backup_of_a_running_node_says_when_the_counts_were_saved(run, running):
+    result = run("backup new.db --data a.db")
+    assert result.status == 0
+    assert result.stderr.startswith("backed up the counts that were saved at 20")
+    assert count(load("new.db"), "orders") == 43
+
+
+def test_backup_of_a_stopped_node_is_usable_but_may_lack_writes(run, stopped):
+    result = run("backup new.db --data a.db")
+    assert result.status == EXIT_MAY_LACK_WRITES
+    assert result.stderr.endswith(
+        "the backup is usable, but may lack writes: no running node is using the data file\n"
+    )
+    assert count(load("new.db"), "orders") == 43
+
+
+def test_backup_of_a_node_that_has_stopped_saving_may_lack_writes(run, running, monkeypatch):
+    ten_minutes_later = time.time() + 600
+    monkeypatch.setattr(time, "time", lambda: ten_minutes_later)
+    assert "saving has stopped" in run("backup new.db --data a.db").stderr
+
+
+def test_failed_backup_says_that_there_is_none(run, stopped):
+    result = run("backup backup.db --data a.db")
+    assert result.status == 1
+    assert "there is no usable backup: backup.db exists" in result.stderr
+
+
+def test_old_option_still_copies_silently(run, stopped):
+    assert run("--data a.db --backup new.db") == (0, "", "")
+
+
+def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
+    has_spoken = threading.Event()
+    messages = []
+    monkeypatch.setattr(recovery, "SLOW_STEP_S", 0)
+    monkeypatch.setattr(recovery, "_say", lambda text: (messages.append(text), has_spoken.set()))
+    monkeypatch.setattr(database, "verify", lambda _db: has_spoken.wait(DEADLINE_S))
+    run("backup new.db --data a.db")
+    assert messages[0] == "copying and verifying a.db ..."
+
+
+# Standard output
+
+
+def test_backup_to_standard_output_needs_only_the_variables_and_the_data_folder(running):
+    variables = os.environ | {"COUNTER_DATA": "a.db"}
+    with open("new.db", "wb") as file:
+        assert run_in_process_of_its_own("backup -", stdout=file, env=variables).returncode == 0
+    assert count(load("new.db"), "orders") == 43
+    assert list(Path().glob("counter-scratch-*")) == []
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="requires /dev/full")
+@pytest.mark.parametrize("line", ["backup - --data a.db", "export a.db"])
+def test_output_to_a_full_disk_fails_with_one_line(stopped, line):
+    with open("/dev/full", "wb") as full:
+        result = run_in_process_of_its_own(line, stdout=full)
+    assert result.returncode == 1
+    assert len(result.stderr.splitlines()) == 1
+
+
+def test_backup_is_not_written_to_a_terminal(stopped):
+    controller, terminal = os.openpty()
+    with open(controller, "rb"), open(terminal, "wb") as stdout:
+        result = run_in_process_of_its_own("backup - --data a.db", stdout=stdout)
+    assert b"a terminal would garble the backup" in result.stderr
+
+
+def test_backup_is_not_mixed_with_messages(stopped):
+    both = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    assert b"leave out 2>&1" in run_in_process_of_its_own("backup - --data a.db", **both).stdout
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_leaves_no_scratch_file(stopped, number):
+    command = [*COMMAND, "restore", "-", "--data", "a.db"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        wait_until(lambda: any(path.stat().st_size for path in feed(process)))
+        process.send_signal(number)
+        _, errors = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == 1
+    assert errors.endswith(b"interrupted; discard any output, and run the command again\n")
+    assert list(Path().glob("counter-scratch-*")) == []
+
+
+def feed(process):
+    """Give a process some more input, and return the scratch files."""
+    process.stdin.write(bytes(100_000))
+    return Path().glob("counter-scratch-*")
+
+
+# Export
+
+
+def test_export_equals_that_of_the_node(run, start_node):
+    node = start_node(data="a.db")
+    batch = {"orders": 42, "views@1d": 7, "users@1d:unique": "alice"}
+    assert node.post("/increments?durable=true&timeout=60", json=batch).json()["durable"]
+    assert run("export a.db").stdout == node.get("/counts?format=csv").text
+    assert run("export a.db views@24h").stdout == node.get("/counts?format=csv&prefix=views").text
+
+
+def test_export_of_an_old_backup_has_the_windows_that_were_kept_then(run, monkeypatch):
+    store = new_store()
+    add(store, "errors@1h", 7, now=time.time())
+    save("old.db", store)
+    a_month_later = time.time() + 30 * 24 * HOUR
+    monkeypatch.setattr(time, "time", lambda: a_month_later)
+    assert run("export old.db").stdout.endswith(",7\n")
+
+
+def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
+    def save_during_a_read(db, meta):
+        db.executescript("BEGIN; SELECT * FROM rows")
+        assert save_and_confirm(file, add(store, "orders"))
+        return read_delta(db, meta)
+
+    store, file = open_file("a.db")
+    assert save_and_confirm(file, add(store, "orders"))
+    read_delta = database.read_delta
+    monkeypatch.setattr(database, "read_delta", save_during_a_read)
+    assert run("export a.db") == (0, "name,start,count\norders,,1\n", "")
+    file.close()

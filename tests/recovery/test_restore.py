@@ -1,0 +1,246 @@
+"""A restore replaces the counts completely or not at all, and never destroys a file."""
+
+import io
+import itertools
+import os
+import shutil
+import sqlite3
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from counter.cluster.protocol import Member
+from counter.crdt.table import new_id
+from counter.disk import sidecars
+from counter.disk.backups import back_up
+from tests.disk.files import full_disk, load, open_file, save
+from tests.helpers import HOUR, add, count, new_store
+
+pytestmark = pytest.mark.usefixtures("stopped")
+with_and_without_check = pytest.mark.parametrize("command", ["restore", "restore --check"])
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change a file's owner")
+
+
+def read_files():
+    return {path: path.read_bytes() for path in Path().rglob("*") if path.is_file()}
+
+
+def count_orders(path):
+    return count(load(path), "orders")
+
+
+def assert_refuses(run, line, message):
+    before = read_files()
+    result = run(line)
+    assert result.status in (1, 2)
+    assert message in result.stderr
+    assert read_files() == before
+
+
+def test_restore_replaces_the_counts_and_can_be_undone(run):
+    result = run("restore backup.db --data a.db")
+    assert (result.status, count_orders("a.db")) == (0, 42)
+    assert Path("a.db").stat().st_mode & 0o777 == 0o600
+    assert "delete the folders before-restore-*" in result.stdout
+
+    previous_file = result.stdout.rpartition(": ")[2].strip()
+    shutil.copy(previous_file, "previous.db")
+    assert run("restore previous.db --data a.db").status == 0
+    assert count_orders("a.db") == 43
+
+
+def test_restore_reads_standard_input(run, monkeypatch):
+    backup = io.TextIOWrapper(io.BytesIO(Path("backup.db").read_bytes()))
+    monkeypatch.setattr(sys, "stdin", backup)
+    assert run("restore - --data a.db").status == 0
+    assert count_orders("a.db") == 42
+
+
+def test_restore_says_if_there_was_no_data_file(run):
+    assert "check that this is the node's --data" in run("restore backup.db --data typo.db").stdout
+
+
+@pytest.mark.parametrize("has_hard_links", [True, False])
+def test_second_restore_keeps_the_file_from_before_the_first(run, monkeypatch, has_hard_links):
+    if not has_hard_links:
+        monkeypatch.setattr(os, "link", Mock(side_effect=PermissionError))
+    original = Path("a.db").read_bytes()
+    assert [run("restore backup.db --data a.db").status for _ in range(2)] == [0, 0]
+    assert original in read_files().values()
+
+
+def test_damaged_data_file_behind_a_symbolic_link_is_replaced_and_kept(run):
+    Path("a.db").write_bytes(b"damaged")
+    Path("a.db-journal").write_bytes(b"damaged too")
+    Path("link.db").symlink_to("a.db")
+    assert run("restore backup.db --data link.db").status == 0
+    assert {b"damaged", b"damaged too"} <= set(read_files().values())
+    assert count_orders("a.db") == 42
+
+
+def test_restored_copy_has_neither_the_peers_nor_the_writer_id_of_the_original(run):
+    _store, file = open_file("a.db", members=[Member(new_id(), "peer:1", "5.0.0")])
+    file.close(writer=new_id())
+    shutil.copy("a.db", "copy.db")
+    assert run("restore copy.db --data a.db").status == 0
+
+    _store, file = open_file("a.db")
+    file.close()
+    assert (file.loaded_members, file.loaded_writer_id) == ([], None)
+
+
+# Refusals
+
+
+def test_restore_refuses_the_file_of_a_running_node(run, running):
+    result = run("restore backup.db --data a.db")
+    assert result.status == 1
+    assert "a.db is in use" in result.stderr
+
+
+def test_check_accepts_the_file_of_a_running_node(run, running):
+    result = run("restore --check backup.db --data a.db")
+    assert result.status == 0
+    assert "the backup can be restored" in result.stdout
+
+
+@pytest.mark.parametrize("data", ["a.db", "new.db"])
+def test_check_changes_nothing(run, data):
+    before = read_files()
+    assert run(f"restore --check backup.db --data {data}").status == 0
+    assert read_files() == before
+
+
+@with_and_without_check
+@pytest.mark.parametrize(
+    "damage",
+    [
+        pytest.param(lambda _good: b"", id="empty"),
+        pytest.param(lambda good: b"a message\n" + good, id="after other output"),
+        pytest.param(lambda good: good[:-4096], id="truncated"),
+        pytest.param(lambda good: good.replace(b"orders", b"orderz"), id="changed"),
+    ],
+)
+def test_damaged_backup_is_refused(run, command, damage):
+    Path("bad.db").write_bytes(damage(Path("backup.db").read_bytes()))
+    assert_refuses(run, f"{command} bad.db --data a.db", "is damaged")
+
+
+@with_and_without_check
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("missing.db --data a.db", "cannot use missing.db"),
+        ("backup.db", "--data or COUNTER_DATA"),
+        ("backup.db --data .", "is not a file"),
+        ("backup.db --data nowhere/a.db", "nowhere"),
+        ("backup.db --data a.db --cluster other", "was written with --cluster counter"),
+        ("backup.db --data a.db --time-zone Asia/Tokyo", "--time-zone UTC"),
+        ("a.db --data backup.db", "the two look swapped"),
+        ("a.db --data a.db", "is both the backup and --data"),
+    ],
+)
+def test_wrong_arguments_are_refused(run, command, arguments, message):
+    assert_refuses(run, f"{command} {arguments}", message)
+
+
+@with_and_without_check
+def test_backup_without_counters_is_refused(run, command):
+    load("empty.db")
+    assert_refuses(run, f"{command} empty.db --data a.db", "has no counters")
+
+
+@with_and_without_check
+def test_keep_is_refused_only_if_the_node_would_delete_windows(run, command):
+    store = new_store()
+    add(store, "views@1d", now=time.time() - 100 * 24 * HOUR)
+    save("history.db", store)
+    line = f"{command} history.db --data a.db --keep @1d=30"
+    assert_refuses(run, f"{line} --confirm-keep @1d=30", "would delete windows of views@1d")
+    assert "ignores --keep" in run(line).stderr
+
+
+@with_and_without_check
+def test_full_disk_changes_nothing(run, command):
+    with full_disk(4096):
+        assert_refuses(run, f"{command} backup.db --data a.db", "free space")
+
+
+# Failures halfway
+
+
+class Killed(BaseException):
+    """Stands for the end of the process."""
+
+
+def leave_journal(folder):
+    """Copy a.db to a new folder, in the state that a crash during a save would leave."""
+    folder.mkdir()
+    with closing(sqlite3.connect("a.db")) as db:
+        db.executescript("PRAGMA cache_size = 1; BEGIN; DELETE FROM rows")
+        db.executemany("INSERT INTO rows VALUES (?, ?, 1)", [(n, "x" * 999) for n in range(200)])
+        for name in "a.db", "a.db-journal":
+            shutil.copy(name, folder)
+
+
+def kill_at_step(monkeypatch, step):
+    """Make a certain change to the file system fail, and all later ones."""
+    steps = itertools.count(1)
+
+    def sabotage(function):
+        def call(*arguments, **options):
+            if next(steps) >= step:
+                raise Killed
+            return function(*arguments, **options)
+
+        return call
+
+    for name in "link", "unlink", "replace", "mkdir", "fsync":
+        monkeypatch.setattr(os, name, sabotage(getattr(os, name)))
+
+
+def test_kill_at_any_step_leaves_either_the_old_counts_or_the_new(run, monkeypatch):
+    outcomes = set()
+    for step in itertools.count(1):
+        leave_journal(Path(str(step)))
+        try:
+            with monkeypatch.context() as patch:
+                kill_at_step(patch, step)
+                run(f"restore backup.db --data {step}/a.db")
+            break
+        except Killed:
+            outcomes.add(count_orders(f"{step}/a.db"))
+
+    assert outcomes == {42, 43}
+    [previous_file] = Path(str(step)).glob("before-restore-*/a.db")
+    assert count_orders(previous_file) == 43
+
+
+# A restore as root
+
+
+def list_owners(folder):
+    return {(path.stat().st_uid, path.stat().st_gid) for path in Path(folder).rglob("*")}
+
+
+@as_root
+def test_root_gives_all_files_to_the_owner_of_the_old_one(run):
+    os.mkdir("data")
+    back_up("a.db", "data/a.db")
+    os.chown("data/a.db", 1234, 5678)
+    assert run("restore backup.db --data data/a.db").status == 0
+    assert list_owners("data") == {(1234, 5678)}
+
+
+@as_root
+@pytest.mark.parametrize("backup", ["backup.db", "missing.db"])
+def test_root_gives_new_files_to_the_owner_of_the_folder(run, backup):
+    os.mkdir("data")
+    os.chown("data", 1234, 5678)
+    run(f"restore {backup} --data data/a.db")
+    assert sidecars.beside("data/a.db", "lock").exists()
+    assert list_owners("data") == {(1234, 5678)}
