@@ -43,7 +43,7 @@ def back_up(config: Config, destination: str) -> bool:
 
     Raises:
         DataFileError: --data is unusable, or the destination exists or cannot be written.
-        ConfigError: --data is missing or of another version, or the output would be garbled.
+        ConfigError: --data is not given or is of another version, or the output would be garbled.
     """
     path = _require_data(config)
     started_at = time.time()
@@ -56,14 +56,14 @@ def back_up(config: Config, destination: str) -> bool:
         else:
             meta = backups.back_up(path, destination)
 
-    doubts = list_doubts(meta, is_in_use=is_in_use, now=started_at)
+    warnings = list_warnings(meta, is_in_use=is_in_use, now=started_at)
     _say(f"backed up the counts that were saved at {_format_time(meta)}")
-    if doubts:
-        _say(f"the backup is usable, but may lack writes: {'; '.join(doubts)}")
-    return not doubts
+    if warnings:
+        _say(f"the backup is usable, but may lack writes: {'; '.join(warnings)}")
+    return not warnings
 
 
-def list_doubts(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
+def list_warnings(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
     """Return the signs that a cluster may have writes which a node's data file lacks.
 
     Args:
@@ -71,20 +71,22 @@ def list_doubts(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
         is_in_use: Whether a node holds the file's lock.
         now: The Unix time at which the file was copied.
     """
-    doubts = list(meta.doubts)
+    warnings = list(meta.warnings)
     if not meta.vector:
-        doubts.append("it has no counts at all")
+        warnings.append("it has no counts at all")
     if not is_in_use:
-        doubts.append("no running node is using the data file")
+        warnings.append("no running node is using the data file")
     elif meta.clock_time and abs(now - meta.clock_time) > MAX_AGE_S:
-        doubts.append("a node saves every minute, so saving has stopped")
-    return doubts
+        warnings.append("the node had not saved for three minutes, so saving has stopped")
+    return warnings
 
 
 def _print_backup(path: str) -> Meta:
     with _open_standard_output() as output:
         if output.isatty():
-            raise ConfigError("a terminal would garble the backup; redirect it, and leave out -t")
+            raise ConfigError(
+                "a terminal would garble the backup; redirect it, and use no -t in Docker"
+            )
         # On Windows, any two pipes look like the same file.
         if sys.platform != "win32" and os.path.sameopenfile(output.fileno(), sys.stderr.fileno()):
             raise ConfigError("messages would garble the backup; leave out 2>&1")
@@ -106,7 +108,7 @@ def restore(config: Config, source: str) -> None:
     """
     path = _require_data(config)
     _check_paths(source, path)
-    with sidecars.lock(path):
+    with database.explain_errors(path), sidecars.lock(path):
         backups.give_to_owner(sidecars.beside(path, "lock"), path)
         with _check_backup(config, source, path) as (copy, description):
             with _step(f"replacing {path}"):
@@ -118,17 +120,17 @@ def restore(config: Config, source: str) -> None:
         print(f"there was no {os.path.abspath(path)}, so check that this is the node's --data")
     else:
         print(
-            "once you have checked the counts, delete the folders before-restore-*, since they keep"
-            " even the customers that you erase"
+            "once you have checked the counts, delete the folders before-restore-*, because erasing"
+            " a customer does not reach them"
         )
-        print(f"until then, you can undo this by restoring the previous data file: {old_file}")
+        print(f"the previous data file has been kept as: {old_file}")
 
 
 def check_restore(config: Config, source: str) -> None:
     """Raise the errors that restore() would, but allow a node to be running. Change nothing."""
     path = _require_data(config)
     _check_paths(source, path)
-    with _check_backup(config, source, path) as (_copy, description):
+    with database.explain_errors(path), _check_backup(config, source, path) as (_, description):
         print(f"the backup can be restored, and has {description}")
 
 
