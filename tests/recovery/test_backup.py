@@ -116,6 +116,23 @@ def feed(process):
     return Path().glob("counter-scratch-*")
 
 
+@pytest.mark.parametrize(
+    ("kubectl", "status", "files"),
+    [
+        ("cat backup.db", 0, ["new.db"]),
+        ("cat backup.db; return 3", 3, ["new.db"]),
+        ("cat backup.db; return 1", 1, []),
+        ("head -c 5000 backup.db", 1, []),  # kubectl ignores a full disk.
+        ("true", 1, []),
+    ],
+)
+def test_script_for_kubernetes_keeps_only_a_complete_download(stopped, kubectl, status, files):
+    script = PROGRAM.parent / "deploy/kubernetes/backup"
+    line = f'kubectl() {{ {kubectl}; }}; export -f kubectl; "$0" new.db'
+    assert subprocess.run(["bash", "-c", line, script]).returncode == status
+    assert [path.name for path in Path().glob("new.db*")] == files
+
+
 # Export
 
 
