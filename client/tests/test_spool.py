@@ -22,8 +22,8 @@ def files(monkeypatch):
     files = []
     real_open = tempfile.TemporaryFile
 
-    def open_and_record():
-        files.append(real_open())
+    def open_and_record(**options):
+        files.append(real_open(**options))
         return files[-1]
 
     monkeypatch.setattr(tempfile, "TemporaryFile", open_and_record)
@@ -66,5 +66,5 @@ def test_a_missing_folder_does_no_harm(monkeypatch, tmp_path):
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs /dev/full")
 def test_a_full_disk_does_no_harm(monkeypatch):
-    monkeypatch.setattr(tempfile, "TemporaryFile", lambda: open("/dev/full", "w+b"))
+    monkeypatch.setattr(tempfile, "TemporaryFile", lambda **_: open("/dev/full", "w+b"))
     assert list(spool(PIECES)) == PIECES
