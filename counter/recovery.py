@@ -28,7 +28,7 @@ from counter.disk.database import Meta
 from counter.errors import ConfigError, DataFileError
 from counter.model.windows import MAX_TIME
 from counter.node.keep_rules import RuleKeeper
-from counter.process.system import Clock, pause_gc, resume_gc
+from counter.process.system import Clock
 from counter.store.store import Store
 
 MAX_AGE_S = 3 * datafile.REFRESH_INTERVAL_S  # Even an idle node saves once in each interval.
@@ -214,11 +214,7 @@ def _load(copy: Path, meta: Meta, config: Config) -> tuple[Store, RuleKeeper]:
     store = Store(config, node_id, new_salt=new_id)
     with _step("loading the counts, which takes as long as the start of a node"):
         with database.explain_errors("the backup"), database.connect(str(copy)) as db:
-            pause_gc()
-            try:
-                store.load(database.read_delta(db, meta))
-            finally:
-                resume_gc()
+            store.merge(database.read_delta(db, meta))
     rule_keeper = RuleKeeper(config, store, Cluster(config, node_id, Clock()))
     rule_keeper.restore(tuple(meta.keep))
     return store, rule_keeper

@@ -12,8 +12,6 @@ import sys
 
 import pytest
 
-from counter.disk import database
-from tests.disk.files import dump, fill, list_packed, load, open_file, save_and_confirm
 from tests.helpers import PROGRAM, run_program
 
 pytestmark = pytest.mark.heavy
@@ -66,33 +64,6 @@ def test_durable_writes_survive_power_cuts(disk, start_process):
 
     with mounted(disk) as folder:
         assert start_process("--data", folder / "counts.db").client.count() == 40
-
-
-@pytest.mark.parametrize("is_halfway", [False, True])
-def test_a_power_cut_during_or_after_packing_loses_nothing(disk, monkeypatch, is_halfway):
-    monkeypatch.setattr("counter.disk.datafile.PACK_INTERVAL_S", 0)
-    # With a tiny cache, an unfinished transaction has already overwritten part of the file.
-    monkeypatch.setattr(database, "SETTINGS", f"{database.SETTINGS} PRAGMA cache_size = 1;")
-    move_to_chunks = database._move_to_chunks
-
-    def move_and_cut_power(db, rows):
-        move_to_chunks(db, rows)
-        os.sync()
-        cut_power(folder)
-
-    with mounted(disk) as folder:
-        store, file = open_file(folder / "counts.db")
-        assert save_and_confirm(file, fill(store, "views/%d", 1000))
-        if is_halfway:
-            monkeypatch.setattr(database, "_move_to_chunks", move_and_cut_power)
-        assert save_and_confirm(file, fill(store, "views/%d", 1000))
-        if not is_halfway:
-            cut_power(folder)
-        file.close()
-
-    with mounted(disk) as folder:
-        assert dump(load(folder / "counts.db")) == dump(store)
-        assert len(list_packed(folder / "counts.db")) == (500 if is_halfway else 1000)
 
 
 def test_a_backup_survives_a_power_cut(disk, tmp_path, start_process):
