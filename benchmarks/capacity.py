@@ -100,6 +100,7 @@ class History:
             vector=vector,
             purged={},
             members=[],
+            keep=[],
         )
         with database.connect(str(path)) as db:
             database.create(db, meta)
