@@ -8,7 +8,7 @@ Three nodes with data files hold a site with 10,000 pages and 400 days of views,
 clients have their default timeouts. The table gives each job's time, how often the job had to turn
 to another node, and the longest wait of each kind of write meanwhile.
 
-This takes about 12 minutes and 4 GB of memory. The exit status is 1 if a job fails or a count is
+This takes about 7 minutes and 4 GB of memory. The exit status is 1 if a job fails or a count is
 wrong.
 """
 
