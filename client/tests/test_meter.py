@@ -47,7 +47,7 @@ def servers(request, tmp_path_factory):
 
 @pytest.fixture
 def counters(servers, connect):
-    """A client of nodes that have no counters."""
+    """A client of nodes that have no counters, but still remember the ids of earlier tests."""
     counters = connect(*servers, token=TOKEN)
     for name in dict(counters.counts(fresh=True)):
         counters.delete(name)
@@ -325,10 +325,10 @@ def test_orders_at_different_nodes_cannot_spend_the_same_credit(meter, servers, 
 
 
 def test_an_order_is_paid_once_and_may_share_its_id_with_a_payment_and_an_event(meter):
-    meter.add_credit("7", "acme", 100, time=NOW, strict=True)
-    assert meter.spend_credit("7", "acme", 100, time=NOW) == 0
-    assert meter.spend_credit("7", "acme", 100, time=NOW) == 0
-    assert meter.record("7", "acme", 5, time=NOW, dimensions={"model": "small"}).total == 5
+    meter.add_credit("shared", "acme", 100, time=NOW, strict=True)
+    assert meter.spend_credit("shared", "acme", 100, time=NOW) == 0
+    assert meter.spend_credit("shared", "acme", 100, time=NOW) == 0
+    assert meter.record("shared", "acme", 5, time=NOW, dimensions={"model": "small"}).total == 5
 
 
 def test_spending_cannot_add_credit(meter):
