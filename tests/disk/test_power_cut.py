@@ -6,6 +6,7 @@ Here the data file is on a file system of its own, which is shut down without wr
 
 import contextlib
 import os
+import shutil
 import struct
 import subprocess
 import sys
@@ -31,6 +32,12 @@ def disk(tmp_path):
 
 @contextlib.contextmanager
 def mounted(image):
+    # A container that another test has started may still hold the previous mount. Given the same
+    # file again, Linux would reuse that file system, although it has been shut down.
+    copy = image.with_suffix(".copy")
+    shutil.copy(image, copy)
+    copy.replace(image)
+
     folder = image.with_name("mounted")
     folder.mkdir(exist_ok=True)
     result = subprocess.run(["mount", "-o", "loop", image, folder], capture_output=True, text=True)
