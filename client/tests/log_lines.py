@@ -4,6 +4,8 @@ import json
 from datetime import datetime, timedelta, timezone
 
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
+# The clock is read once, so that all lines agree on the date even if the tests run past midnight.
+NOW = datetime.now(timezone.utc)
 
 
 def log_line(
@@ -20,7 +22,7 @@ def caddy_line(
     headers = {"Referer": [referrer], "User-Agent": [agent], **dict(headers)} if agent else {}
     uri, _, _fragment = path.partition("#")
     request = {"remote_ip": "::1", "method": "GET", "host": host, "uri": uri, "headers": headers}
-    time = datetime.now(timezone.utc) - timedelta(days=3)
+    time = NOW - timedelta(days=3)
     entry = {"ts": time.timestamp(), "request": request, "status": 200}
     if content_type is not None:
         entry["resp_headers"] = {"Content-Type": content_type}
@@ -28,4 +30,4 @@ def caddy_line(
 
 
 def day(days_ago):
-    return datetime.now(timezone.utc).date() - timedelta(days=days_ago)
+    return NOW.date() - timedelta(days=days_ago)
