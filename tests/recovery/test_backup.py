@@ -46,10 +46,10 @@ def test_backup_of_a_node_that_has_stopped_saving_may_lack_writes(run, running, 
     assert "saving has stopped" in run("backup new.db --data a.db").stderr
 
 
-def test_failed_backup_says_that_there_is_none(run, stopped):
+def test_backup_to_an_existing_file_says_that_none_was_made(run, stopped):
     result = run("backup backup.db --data a.db")
     assert result.status == 1
-    assert "there is no usable backup: backup.db exists" in result.stderr
+    assert "no backup was made: backup.db exists" in result.stderr
 
 
 def test_old_option_still_copies_silently(run, stopped):
