@@ -181,8 +181,10 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
         Invalid: The prefix has an invalid width.
     """
     prefix = criteria.parse_prefix(Query(prefix=prefix))
+    # If the data folder is missing or read-only, the copy goes to TMPDIR instead.
+    beside = config.data if config.data and _can_write_beside(config.data) else None
     # A node cannot save while its file is being read, and copying is far faster than loading.
-    with _copy(source, beside=config.data) as (copy, meta):
+    with _copy(source, beside=beside) as (copy, meta):
         store, _ = _load(copy, meta, Config(time_zone=meta.time_zone))
 
     as_of = min(time.time(), meta.saved_at)
@@ -193,6 +195,10 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
     texts = export.format_rows(snapshots, store.calendar, has_exact_column=has_estimates)
     with _step("printing the counts"), _open_standard_output() as output:
         output.writelines(text.encode() for text in texts)
+
+
+def _can_write_beside(path: str) -> bool:
+    return os.access(Path(os.path.realpath(path)).parent, os.W_OK)
 
 
 # Steps that the commands share

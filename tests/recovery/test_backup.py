@@ -153,6 +153,11 @@ def test_export_of_an_old_backup_has_the_windows_that_were_kept_then(run, monkey
     assert run("export old.db").stdout.endswith(",7\n")
 
 
+def test_export_of_a_backup_works_without_the_data_folder(run, stopped):
+    result = run("export backup.db orders --data lost/a.db")
+    assert result == (0, "name,start,count\norders,,42\n", "")
+
+
 def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
     def save_during_a_read(db, meta):
         db.executescript("BEGIN; SELECT * FROM rows")
