@@ -181,9 +181,9 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
         Invalid: The prefix has an invalid width.
     """
     prefix = criteria.parse_prefix(Query(prefix=prefix))
-    # If the data folder is missing or read-only, the copy goes to TMPDIR instead.
-    beside = config.data if config.data and _can_write_beside(config.data) else None
     # A node cannot save while its file is being read, and copying is far faster than loading.
+    # The copy goes beside --data if that folder is writable, and otherwise to TMPDIR.
+    beside = config.data if config.data and _can_write_beside(config.data) else None
     with _copy(source, beside=beside) as (copy, meta):
         store, _ = _load(copy, meta, Config(time_zone=meta.time_zone))
 
