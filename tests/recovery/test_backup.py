@@ -52,6 +52,13 @@ def test_backup_to_an_existing_file_says_that_none_was_made(run, stopped):
     assert "no backup was made: backup.db exists" in result.stderr
 
 
+def test_empty_file_name_is_refused(stopped):
+    command = [*COMMAND, "backup", "", "--data", "a.db"]
+    result = subprocess.run(command, capture_output=True, timeout=DEADLINE_S)
+    assert result.returncode == 2
+    assert b"FILE: must not be empty" in result.stderr
+
+
 def test_old_option_still_copies_silently(run, stopped):
     assert run("--data a.db --backup new.db") == (0, "", "")
 
