@@ -47,7 +47,7 @@ def back_up(config: Config, destination: str) -> bool:
     """
     path = _require_data(config)
     started_at = time.time()
-    with database.explain_errors(path):
+    with database.explain_errors(f"{path} or its lock file"):
         is_in_use = sidecars.is_locked(path)
 
     with _step(f"copying and verifying {path}"):

@@ -59,6 +59,12 @@ def test_empty_file_name_is_refused(stopped):
     assert b"FILE: must not be empty" in result.stderr
 
 
+def test_error_mentions_a_lock_file_that_cannot_be_opened(run, stopped):
+    os.remove("a.db-lock")
+    os.mkdir("a.db-lock")  # Unlike a lack of permission, this stops root too.
+    assert "cannot use a.db or its lock file" in run("backup new.db --data a.db").stderr
+
+
 def test_old_option_still_copies_silently(run, stopped):
     assert run("--data a.db --backup new.db") == (0, "", "")
 
