@@ -69,6 +69,10 @@ class Coverage:
     def check(self) -> None:
         """Raise Rejected if the period does not suit the matches, or a window may be missing."""
         self._check_clock()
+        self.check_period()
+
+    def check_period(self) -> None:
+        """Like check(), but trust the clock."""
         period = self._criteria.period
         is_width_known = self.suffixes or self._criteria.suffix
         if period and is_width_known:
