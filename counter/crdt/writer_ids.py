@@ -34,6 +34,10 @@ class WriterIds:
         self._node_id = node_id
         self._owner_by_writer: dict[str, str | None] = {}
 
+    def peek(self) -> str | None:
+        """Return the id that the next write would use, or None if it would make one up."""
+        return self.current or next(iter(self.unused), None)
+
     def get_or_create(self) -> str:
         """Return the id to write under. The first call takes an unused id, or makes up an id."""
         if self.current is None:
