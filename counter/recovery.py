@@ -26,6 +26,8 @@ from counter.crdt.table import new_id
 from counter.disk import backups, database, datafile, sidecars
 from counter.disk.database import Meta
 from counter.errors import ConfigError, DataFileError
+from counter.model.names import suffix_of
+from counter.model.retention import windows_to_keep
 from counter.model.windows import MAX_TIME
 from counter.node.keep_rules import RuleKeeper
 from counter.process.system import Clock
@@ -165,7 +167,23 @@ def _check_backup(config: Config, source: str, path: str) -> Iterator[tuple[Path
                 f"--keep would delete windows of {shortened[0]} that the backup keeps;"
                 " leave out --confirm-keep until you have checked the restored counts"
             )
+        _check_rules_of_peers(meta, store, rule_keeper)
         yield copy, f"the counts that were saved at {_format_time(meta)} (counters: {counters:,})"
+
+
+def _check_rules_of_peers(meta: Meta, store: Store, rule_keeper: RuleKeeper) -> None:
+    """Raise ConfigError if the restored node would keep less than a peer of the backup's node did.
+
+    The longest --keep in a cluster applies, but a restore gives every node the rules of one node.
+    """
+    policy = store.cutoffs.policy
+    for theirs in {tuple(member.keep) for member in meta.members if not member.has_left}:
+        if shortened := rule_keeper.list_shortened(theirs, policy):
+            windows = windows_to_keep(theirs, shortened[0], suffix_of(shortened[0]))
+            raise ConfigError(
+                f"the nodes differed in --keep, and another one kept {windows} windows of"
+                f" {shortened[0]}; give every node a --keep that keeps as many, and try again"
+            )
 
 
 # Export
