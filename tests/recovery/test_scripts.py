@@ -1,0 +1,33 @@
+"""The restore scripts in deploy/, with a stand-in for kubectl or docker.
+
+tests/deployments/ runs them on the real programs.
+"""
+
+import subprocess
+from pathlib import Path
+
+from tests.helpers import PROGRAM
+
+KUBERNETES = {
+    "*.spec.replicas*": "echo 2",
+    "get\\ pvc*--selector*": "echo data-counter-0",
+    "get\\ pvc*": "echo data-counter-0 data-counter-1 data-counter-10 data-counter-backups",
+    "create*": "cat > /dev/null",
+}
+
+
+def run_script(name, program, responses):
+    """Return the result and the program's command lines. `responses` maps patterns to commands."""
+    Path("backup.db").write_text("a backup")
+    cases = " ".join(f"{pattern}) {command};;" for pattern, command in responses.items())
+    function = f'{program}() {{ echo "$*" >> calls; case "$*" in {cases} esac; }}'
+    line = f'{function}; export -f {program}; "$0" backup.db'
+    script = PROGRAM.parent / "deploy" / name
+    result = subprocess.run(["bash", "-c", line, script], capture_output=True, text=True)
+    return result, Path("calls").read_text()
+
+
+def test_kubernetes_restores_a_claim_that_has_no_label():
+    result, _ = run_script("kubernetes/restore", "kubectl", KUBERNETES)
+    restored = [line for line in result.stdout.splitlines() if line.startswith("Restoring")]
+    assert restored == [f"Restoring data-counter-{number}" for number in (0, 1, 10)]
