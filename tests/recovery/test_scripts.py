@@ -6,6 +6,8 @@ tests/deployments/ runs them on the real programs.
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.helpers import PROGRAM
 
 KUBERNETES = {
@@ -31,3 +33,18 @@ def test_kubernetes_restores_a_claim_that_has_no_label():
     result, _ = run_script("kubernetes/restore", "kubectl", KUBERNETES)
     restored = [line for line in result.stdout.splitlines() if line.startswith("Restoring")]
     assert restored == [f"Restoring data-counter-{number}" for number in (0, 1, 10)]
+
+
+@pytest.mark.parametrize(
+    ("option", "status"),
+    [("--data=/data/other.db", 1), ("--time-zone", 1), ("--max-counters", 0)],
+)
+def test_compose_refuses_an_option_that_the_restore_needs_but_cannot_see(option, status):
+    services = "  %s:\\n    command:\\n      - %s\\n"
+    responses = {
+        "*--services": "printf 'node1\\nnode2\\n'",
+        "*config\\ node2": f"printf '{services}' agent --cluster node2 {option} proxy --data",
+    }
+    result, calls = run_script("compose/restore", "docker", responses)
+    assert result.returncode == status
+    assert ("compose stop" in calls) == (status == 0)
