@@ -48,3 +48,10 @@ def test_compose_refuses_an_option_that_the_restore_needs_but_cannot_see(option,
     result, calls = run_script("compose/restore", "docker", responses)
     assert result.returncode == status
     assert ("compose stop" in calls) == (status == 0)
+
+
+@pytest.mark.parametrize("query", ["*.args*", "*whenScaled*"])
+def test_kubernetes_stops_if_a_check_cannot_be_made(query):
+    result, calls = run_script("kubernetes/restore", "kubectl", {query: "false"} | KUBERNETES)
+    assert result.returncode == 1
+    assert "scale statefulset" not in calls
