@@ -55,3 +55,9 @@ def test_kubernetes_stops_if_a_check_cannot_be_made(query):
     result, calls = run_script("kubernetes/restore", "kubectl", {query: "false"} | KUBERNETES)
     assert result.returncode == 1
     assert "scale statefulset" not in calls
+
+
+def test_kubernetes_ignores_the_args_of_a_sidecar():
+    responses = {"*containers?0?.args*": "echo --follow"} | KUBERNETES
+    result, _ = run_script("kubernetes/restore", "kubectl", responses)
+    assert result.returncode == 0
