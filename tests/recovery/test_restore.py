@@ -1,5 +1,6 @@
 """A restore replaces the counts completely or not at all, and never destroys a file."""
 
+import gzip
 import io
 import itertools
 import os
@@ -146,6 +147,18 @@ def test_damaged_backup_is_refused(run, command, damage):
 )
 def test_wrong_arguments_are_refused(run, command, arguments, message):
     assert_refuses(run, f"{command} {arguments}", message)
+
+
+def test_compressed_backup_gets_advice(run):
+    Path("backup.db.gz").write_bytes(gzip.compress(Path("backup.db").read_bytes()))
+    assert_refuses(run, "restore backup.db.gz --data a.db", "unpack it first")
+
+
+def test_named_pipe_gets_advice(run):
+    os.mkfifo("pipe")
+    with open("pipe", "r+b", buffering=0) as pipe:
+        pipe.write(Path("backup.db").read_bytes()[:4096])
+        assert_refuses(run, "restore pipe --data a.db", "give - as the file")
 
 
 @with_and_without_check
