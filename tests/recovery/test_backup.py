@@ -111,8 +111,10 @@ def test_backup_is_not_mixed_with_messages(stopped):
     assert b"leave out 2>&1" in run_in_process_of_its_own("backup - --data a.db", **both).stdout
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_signal_leaves_no_scratch_file(stopped, number):
+    if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
+        pytest.skip("the tests are running under nohup")
     command = [*COMMAND, "restore", "-", "--data", "a.db"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         wait_until(lambda: any(path.stat().st_size for path in feed(process)))
