@@ -128,6 +128,12 @@ def _read_token_file(path: str) -> list[TokenLine]:
     except (OSError, UnicodeError) as error:
         raise ConfigError(f"cannot read --token-file: {error}") from None
 
+    if re.fullmatch(r"\s*[^\s#]+\s*", text) and text.strip() not in PERMISSIONS:
+        raise ConfigError(
+            "--token-file or COUNTER_TOKEN_FILE has only a token, like the file of a client;"
+            " a node needs lines such as: read TOKEN"
+        )
+
     lines = []
     for number, line in enumerate(text.splitlines(), start=1):
         words = COMMENT.sub("", line).split()
