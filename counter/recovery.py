@@ -25,7 +25,7 @@ from counter.config import Config
 from counter.crdt.table import new_id
 from counter.disk import backups, database, datafile, sidecars
 from counter.disk.database import Meta
-from counter.errors import ConfigError, DataFileError
+from counter.errors import ConfigError, DataFileError, Invalid
 from counter.model.names import suffix_of
 from counter.model.retention import windows_to_keep
 from counter.model.windows import MAX_TIME
@@ -196,7 +196,7 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
 
     Raises:
         DataFileError: The file is missing or damaged.
-        Invalid: The prefix has an invalid width.
+        Invalid: The prefix has an invalid width, or was meant as the name of the output.
     """
     prefix = criteria.parse_prefix(Query(prefix=prefix))
     # A node cannot save while its file is being read, and copying is far faster than loading.
@@ -207,6 +207,8 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
 
     as_of = min(time.time(), meta.saved_at)
     snapshots = store.snapshots.take_together(store.list_counters(prefix), as_of)
+    if not snapshots and prefix.lower().endswith(".csv") and os.path.isdir(Path(prefix).parent):
+        raise Invalid("no counter has this PREFIX; to write a file, put > before its name")
     for snapshot in snapshots:  # Like a node, include future windows.
         snapshot.windows = range(snapshot.windows.start, MAX_TIME)
     has_estimates = any(snapshot.suffix.kind.has_estimates for snapshot in snapshots)

@@ -173,6 +173,18 @@ def test_export_of_a_backup_works_without_the_data_folder(run, stopped):
     assert result == (0, "name,start,count\norders,,42\n", "")
 
 
+def test_export_refuses_a_file_name_in_place_of_the_prefix(run):
+    store = new_store()
+    add(store, "prices.csv")
+    save("a.db", store)
+    status, stdout, stderr = run("export a.db out.csv")
+    assert (status, stdout) == (2, "")
+    assert "put > before its name" in stderr
+
+    assert run("export a.db prices.csv") == (0, "name,start,count\nprices.csv,,1\n", "")
+    assert run("export a.db views/prices.csv") == (0, "name,start,count\n", "")
+
+
 def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
     def save_during_a_read(db, meta):
         db.executescript("BEGIN; SELECT * FROM rows")

@@ -134,6 +134,17 @@ def test_export_that_is_cut_short_is_repeated_and_printed_once(run, scripted_nod
     assert (status, output) == (0, '{"the": "rows"}')
 
 
+def test_export_refuses_a_file_name_in_place_of_the_prefix(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    status, output, errors = run("export", "out.csv")
+    assert (status, output) == (2, "")
+    assert "put > before its name" in errors
+
+    run("incr", "prices.csv")
+    assert run("export", "prices.csv") == (0, "name,start,count\nprices.csv,,1\n", "")
+    assert run("export", "views/prices.csv") == (0, "name,start,count\n", "")
+
+
 def test_failed_export_does_not_pass_for_an_empty_one(load):
     assert load().status == 1
     assert load("name,start,count") == (0, "rows imported: 0\n", "")
