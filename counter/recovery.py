@@ -25,7 +25,7 @@ from counter.config import Config
 from counter.crdt.table import new_id
 from counter.disk import backups, database, datafile, sidecars
 from counter.disk.database import Meta
-from counter.errors import ConfigError, DataFileError, Invalid
+from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
 from counter.model.names import suffix_of
 from counter.model.retention import windows_to_keep
 from counter.model.windows import MAX_TIME
@@ -226,11 +226,15 @@ def _can_write_beside(path: str) -> bool:
 
 @contextmanager
 def _copy(source: str, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
-    """Like backups.scratch_copy(), but say so if the copying takes long."""
+    """Like backups.scratch_copy(), but say so if it takes long, and give advice for a backup."""
     with ExitStack() as stack:
         name = "standard input" if source == backups.STANDARD_STREAM else source
-        with _step(f"copying and verifying {name}"):
-            copy_and_meta = stack.enter_context(backups.scratch_copy(source, beside=beside))
+        try:
+            with _step(f"copying and verifying {name}"):
+                copy_and_meta = stack.enter_context(backups.scratch_copy(source, beside=beside))
+        except DamagedFile as error:
+            advice = "if it is an incomplete copy, fetch it again, and otherwise use another backup"
+            raise DataFileError(f"{error.problem}; {advice}") from error
         yield copy_and_meta
 
 

@@ -131,6 +131,22 @@ def test_damaged_backup_is_refused(run, command, damage):
     assert_refuses(run, f"{command} bad.db --data a.db", "is damaged")
 
 
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("restore cut.db --data a.db", "use another backup"),
+        ("restore --check - --data a.db", "use another backup"),
+        ("export cut.db", "use another backup"),
+        ("backup new.db --data cut.db", "move it aside"),
+    ],
+)
+def test_advice_for_damage_suits_the_kind_of_file(run, monkeypatch, line, advice):
+    Path("cut.db").write_bytes(Path("backup.db").read_bytes()[:-5000])
+    with open("cut.db") as file:
+        monkeypatch.setattr(sys, "stdin", file)
+        assert_refuses(run, line, advice)
+
+
 @with_and_without_check
 @pytest.mark.parametrize(
     ("arguments", "message"),
