@@ -28,7 +28,7 @@ from counter.disk.database import Meta
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
 from counter.model.names import suffix_of
 from counter.model.retention import windows_to_keep
-from counter.model.windows import MAX_TIME
+from counter.model.windows import MAX_TIME, Calendar
 from counter.node.keep_rules import RuleKeeper
 from counter.process.system import Clock
 from counter.store.store import Store
@@ -196,6 +196,7 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
 
     Raises:
         DataFileError: The file is missing or damaged.
+        ConfigError: This machine lacks the file's time zone.
         Invalid: The prefix has an invalid width, or was meant as the name of the output.
     """
     prefix = criteria.parse_prefix(Query(prefix=prefix))
@@ -203,6 +204,7 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
     # The copy goes beside --data if that folder is writable, and otherwise to TMPDIR.
     beside = config.data if config.data and _can_write_beside(config.data) else None
     with _copy(source, beside=beside) as (copy, meta):
+        _require_time_zone(meta.time_zone)
         store, _ = _load(copy, meta, Config(time_zone=meta.time_zone))
 
     as_of = min(time.time(), meta.saved_at)
@@ -219,6 +221,13 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
 
 def _can_write_beside(path: str) -> bool:
     return os.access(Path(os.path.realpath(path)).parent, os.W_OK)
+
+
+def _require_time_zone(zone: str) -> None:
+    try:
+        Calendar(zone)
+    except ValueError:
+        raise ConfigError(f"the file needs the time zone {zone}; run: pip install tzdata") from None
 
 
 # Steps that the commands share

@@ -7,6 +7,8 @@ import sys
 import threading
 import time
 from pathlib import Path
+from unittest.mock import Mock
+from zoneinfo import ZoneInfoNotFoundError
 
 import pytest
 
@@ -183,6 +185,14 @@ def test_export_refuses_a_file_name_in_place_of_the_prefix(run):
 
     assert run("export a.db prices.csv") == (0, "name,start,count\nprices.csv,,1\n", "")
     assert run("export a.db views/prices.csv") == (0, "name,start,count\n", "")
+
+
+def test_export_on_a_machine_without_time_zones_gives_advice(run, monkeypatch):
+    save("tokyo.db", new_store(), time_zone="Asia/Tokyo")
+    monkeypatch.setattr("counter.model.windows.ZoneInfo", Mock(side_effect=ZoneInfoNotFoundError))
+    result = run("export tokyo.db")
+    assert result.status == 2
+    assert "Asia/Tokyo; run: pip install tzdata" in result.stderr
 
 
 def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
