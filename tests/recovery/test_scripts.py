@@ -1,4 +1,4 @@
-"""The restore scripts in deploy/, with a stand-in for kubectl or docker.
+"""The scripts in deploy/, with a stand-in for kubectl or docker.
 
 tests/deployments/ runs them on the real programs.
 """
@@ -61,3 +61,15 @@ def test_kubernetes_ignores_the_args_of_a_sidecar():
     responses = {"*containers?0?.args*": "echo --follow"} | KUBERNETES
     result, _ = run_script("kubernetes/restore", "kubectl", responses)
     assert result.returncode == 0
+
+
+@pytest.mark.parametrize(("tag", "status"), [("5.0.1", 0), ("5.0.1-rc1", 1)])
+def test_roll_out_stops_if_the_pods_would_get_a_longer_tag(tag, status):
+    Path("kustomization.yaml").touch()
+    line = f"""
+        docker() {{ :; }}
+        kubectl() {{ printf '%s\\n' 'name: COUNTER_HOST' 'image: example/counter:{tag}'; }}
+        export -f docker kubectl; "$0" example/counter:5.0.1
+    """
+    script = PROGRAM.parent / "deploy/kubernetes/roll-out"
+    assert subprocess.run(["bash", "-c", line, script]).returncode == status
