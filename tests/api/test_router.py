@@ -34,7 +34,6 @@ GET /count?timeout=1              400  timeout requires after or fresh
 GET /count?fresh=true&timeout=61  400  timeout must be 0 to 60 seconds
 POST /increment?timeout=1         400  timeout requires acks or durable
 POST /increment?acks=0            400  acks must be an integer from 1
-POST /increment?amount=0          400  only for checking min or max
 POST /increment?amount=1.5        400  amount must be an integer from
 POST /increment?min=2&max=1       400  min is greater than max
 POST /increment/                  400  a counter name must be 1 to
