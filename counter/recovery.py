@@ -27,7 +27,7 @@ from counter.disk import backups, database, datafile, sidecars
 from counter.disk.database import Meta
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
 from counter.model.names import suffix_of
-from counter.model.retention import windows_to_keep
+from counter.model.retention import Rule, windows_to_keep
 from counter.model.windows import MAX_TIME, Calendar
 from counter.node.keep_rules import RuleKeeper
 from counter.process.system import Clock
@@ -179,10 +179,14 @@ def _check_rules_of_peers(meta: Meta, store: Store, rule_keeper: RuleKeeper) -> 
     policy = store.cutoffs.policy
     for theirs in {tuple(member.keep) for member in meta.members if not member.has_left}:
         if shortened := rule_keeper.list_shortened(theirs, policy):
-            windows = windows_to_keep(theirs, shortened[0], suffix_of(shortened[0]))
+            counter, suffix = shortened[0], suffix_of(shortened[0])
+            windows = windows_to_keep(theirs, counter, suffix)
+            # A new rule takes effect only if no rule for this counter has a longer prefix.
+            rules = [rule for rule in map(Rule.parse, policy) if rule.suffix.width == suffix.width]
+            prefix = max(filter(counter.startswith, ["", *(rule.prefix for rule in rules)]))
             raise ConfigError(
                 f"the nodes differed in --keep, and another one kept {windows} windows of"
-                f" {shortened[0]}; give every node a --keep that keeps as many, and try again"
+                f" {counter}; give every node --keep {prefix}@{suffix.text}={windows}"
             )
 
 

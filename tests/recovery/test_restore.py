@@ -197,13 +197,13 @@ def test_keep_is_refused_only_if_the_node_would_delete_windows(run, command):
 @pytest.mark.parametrize("has_left", [False, True])
 def test_short_keep_of_one_node_does_not_spread_to_the_others(run, command, has_left):
     peer = Member(new_id(), "peer:1", "5.0.0", has_left=has_left)  # It keeps the default.
-    store, file = open_file("history.db", members=[peer], keep=["@1d=30"])
+    store, file = open_file("history.db", members=[peer], keep=["view@1d=30"])
     add(store, "views@1d")
     file.close()
     line = f"{command} history.db --data a.db"
     if not has_left:
-        assert_refuses(run, line, "kept 400 windows of views@1d")
-        line += " --keep @1d=400"
+        assert_refuses(run, line, "400 windows of views@1d; give every node --keep view@1d=400")
+        line += " --keep view@1d=400"
     assert run(line).status == 0
 
 
