@@ -111,7 +111,6 @@ def restore(config: Config, source: str) -> None:
     path = _require_data(config)
     _check_paths(source, path)
     with database.explain_errors(path), sidecars.lock(path):
-        backups.give_to_owner(sidecars.beside(path, "lock"), path)
         with _check_backup(config, source, path) as (copy, description):
             with _step(f"replacing {path}"):
                 old_file = backups.install(copy, path)
@@ -139,6 +138,7 @@ def check_restore(config: Config, source: str) -> None:
 def _check_paths(source: str, path: str) -> None:
     """Raise an error if --data cannot be the node's data file."""
     sidecars.require_file_name(path)
+    backups.refuse_root(path)
     if source == backups.STANDARD_STREAM:
         return
     if os.path.realpath(source) == os.path.realpath(path):

@@ -16,8 +16,6 @@ import pytest
 
 from counter.cluster.protocol import Member
 from counter.crdt.table import new_id
-from counter.disk import sidecars
-from counter.disk.backups import back_up
 from tests.disk.files import full_disk, load, open_file, save
 from tests.helpers import HOUR, add, count, new_store
 
@@ -263,27 +261,44 @@ def test_kill_at_any_step_leaves_either_the_old_counts_or_the_new(run, monkeypat
     assert count_orders(previous_file) == 43
 
 
-# A restore as root
-
-
-def list_owners(folder):
-    return {(path.stat().st_uid, path.stat().st_gid) for path in Path(folder).rglob("*")}
+# Root and the files of another user, who could lay traps for root
 
 
 @as_root
-def test_root_gives_all_files_to_the_owner_of_the_old_one(run):
-    os.mkdir("data")
-    back_up("a.db", "data/a.db")
-    os.chown("data/a.db", 1234, 5678)
-    assert run("restore backup.db --data data/a.db").status == 0
-    assert list_owners("data") == {(1234, 5678)}
+@with_and_without_check
+def test_root_does_not_replace_the_file_of_another_user(run, command):
+    os.chown("a.db", 1234, 5678)
+    assert_refuses(run, f"{command} backup.db --data a.db", "belongs to user 1234, so run this as")
 
 
 @as_root
-@pytest.mark.parametrize("backup", ["backup.db", "missing.db"])
-def test_root_gives_new_files_to_the_owner_of_the_folder(run, backup):
+@pytest.mark.parametrize(
+    "line", ["restore a.db --data new.db", "--data a.db --backup new.db", "export a.db"]
+)
+def test_root_may_read_the_file_of_another_user(run, line):
+    os.chown("a.db", 1234, 5678)
+    assert run(line).status == 0
+
+
+@as_root
+def test_root_does_not_follow_the_link_of_another_user(run):
+    os.symlink("a.db", "link.db")
+    os.lchown("link.db", 1234, 5678)
+    assert_refuses(run, "restore backup.db --data link.db", "belongs to user 1234")
+
+
+@as_root
+def test_root_creates_no_data_file_in_the_folder_of_another_user(run):
     os.mkdir("data")
     os.chown("data", 1234, 5678)
-    run(f"restore {backup} --data data/a.db")
-    assert sidecars.beside("data/a.db", "lock").exists()
-    assert list_owners("data") == {(1234, 5678)}
+    assert_refuses(run, "restore backup.db --data data/a.db", "belongs to user 1234")
+
+
+@as_root
+@pytest.mark.parametrize("is_moved_aside", [False, True])
+def test_a_node_that_runs_as_root_can_be_restored_in_any_folder(run, is_moved_aside):
+    os.chown(".", 1234, 5678)
+    if is_moved_aside:
+        os.rename("a.db", "damaged.db")
+    assert run("restore backup.db --data a.db").status == 0
+    assert count_orders("a.db") == 42
