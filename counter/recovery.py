@@ -183,10 +183,12 @@ def _check_rules_of_peers(meta: Meta, store: Store, rule_keeper: RuleKeeper) -> 
             windows = windows_to_keep(theirs, counter, suffix)
             # A new rule takes effect only if no rule for this counter has a longer prefix.
             rules = [rule for rule in map(Rule.parse, policy) if rule.suffix.width == suffix.width]
-            prefix = max(filter(counter.startswith, ["", *(rule.prefix for rule in rules)]))
+            prefixes = [rule.prefix for rule in rules if counter.startswith(rule.prefix)]
+            prefix = max(prefixes, key=len, default="")
             raise ConfigError(
                 f"the nodes differed in --keep, and another one kept {windows} windows of"
-                f" {counter}; give every node --keep {prefix}@{suffix.text}={windows}"
+                f" {counter}; give every node --keep {prefix}@{suffix.text}={windows},"
+                " or add that rule to COUNTER_KEEP"
             )
 
 
