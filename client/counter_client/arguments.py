@@ -39,7 +39,7 @@ def to_amount(argument: str, value: object) -> int:
     if isinstance(value, Number) and not isinstance(value, SupportsIndex):
         raise TypeError(
             f"`{argument}` must be an integer, not {value!r}; count fractions in a smaller unit,"
-            " such as cents instead of dollars"
+            " such as billionths of a dollar"
         )
     return to_integer(argument, value)
 

@@ -263,7 +263,7 @@ def test_argument_of_the_wrong_type_is_named_and_nothing_is_sent(argument, value
 
 
 def test_a_fraction_gets_the_advice_to_use_a_smaller_unit():
-    with pytest.raises(TypeError, match="smaller unit"):
+    with pytest.raises(TypeError, match="smaller unit, such as billionths"):
         Meter(Mock(), "tokens", acks=1).add_credit("1", "acme", Decimal("0.02"), time=NOW)
 
 
