@@ -1,7 +1,6 @@
 """Caps and bills calls to a language model. Copy this file, and see docs/guides/llm-budgets.md.
 
-A call's cost is known only afterwards. So reserve() first adds the most that the call can cost to
-two budgets. Reservation.settle() later bills the real cost, and refunds the rest.
+Before a call, reserve() the most that it can cost. Afterwards, settle() the reservation.
 """
 
 import asyncio
@@ -49,15 +48,15 @@ class Reservation:
 
     def settle(self, cost: int) -> None:
         """Bill `cost`, and refund the rest. During an outage, finish that in the background."""
-        team, dimensions = self.account.team, {"model": self.model}
-        bill = partial(meter.record, self.id, team, cost, time=self.start, dimensions=dimensions)
-        refund = self.prepare_write("refund", cost - self.amount)
-        for write in bill, refund:
+        details = {"time": self.start, "dimensions": {"model": self.model}}
+        bill = partial(meter.record, self.id, self.account.team, cost, **details)
+        for write in bill, self.prepare_write("refund", cost - self.amount):
             try:
                 write()
             except Refused:
                 raise
-            except CounterError:
+            except CounterError as error:
+                log.warning("queueing a write to settle %s at %d: %s", self, cost, error)
                 retries.submit(self.repeat, write)
 
     def prepare_write(self, step: str, amount: int, *, check: bool = False) -> Callable[[], object]:
@@ -70,8 +69,8 @@ class Reservation:
         batch = dict.fromkeys(limits, amount)
         if check:
             batch = {name: {"amount": amount, "max": limit} for name, limit in limits.items()}
-        idempotency = {"key": f"{self.id}/{step}", "key_time": time.time()}
-        return partial(counters.increment_many, batch, strict=True, at=self.start, **idempotency)
+        options = {"at": self.start, "key": f"{self.id}/{step}", "key_time": time.time()}
+        return partial(counters.increment_many, batch, strict=True, durable=True, **options)
 
     def repeat(self, *writes: Callable[[], object]) -> None:
         """Repeat each write until it has counted, but stop if the nodes refuse one."""
@@ -118,6 +117,7 @@ def read_to_end(stream: AsyncIterator[str]) -> AsyncIterator[str]:
     task = asyncio.create_task(read())
     open_streams.add(task)
     task.add_done_callback(open_streams.remove)
+    task.add_done_callback(asyncio.Task.result)  # asyncio logs any error, even after a disconnect.
     task.add_done_callback(queue.put_nowait)  # The finished task marks the end of the queue.
     return pass_on()
 

@@ -313,6 +313,12 @@ def test_broken_stream_keeps_its_reservation_and_is_not_billed(app):
     assert read_totals(app.example) == (reserved, reserved, 0)
 
 
+def test_stream_that_breaks_after_stop_is_logged(app):
+    press_stop(app.chat("break off"))
+    app.finish()
+    wait_until(lambda: "ConnectionError" in app.log.read_text())
+
+
 # Nodes that fail
 
 
@@ -377,7 +383,6 @@ def test_unconfirmed_reservation_is_refunded(processes, load_example):
 def test_settlement_outlasts_an_outage_of_all_nodes(processes, load_example):
     example = load_example(processes.addresses)
     reservation = example.reserve(example.alice, "small", 100)
-    example.counters.increment(durable=True)  # This saves the reservation too.
     for node in processes.nodes:
         node.kill()
     reservation.settle(30)
