@@ -18,12 +18,13 @@ class Kind(NamedTuple):
 
     Attributes:
         tag: What follows the width in the names of such counters.
-        is_additive: Whether increments are amounts that add up. Only then can a counter have bounds
-            or be reset to a number other than 0.
+        takes_members: Whether an increment has a member in place of an amount.
+        is_additive: Whether a count is the sum of the subtotals. Only then can it have bounds.
         has_estimates: Whether a count can be an estimate, so that responses have to say if it is.
     """
 
     tag: str
+    takes_members: bool
     is_additive: bool
     has_estimates: bool
 
@@ -31,7 +32,7 @@ class Kind(NamedTuple):
         return count <= MAX_EXACT or not self.has_estimates
 
 
-SUM = Kind(tag="", is_additive=True, has_estimates=False)
-UNIQUE = Kind(tag=":unique", is_additive=False, has_estimates=True)
+SUM = Kind(tag="", takes_members=False, is_additive=True, has_estimates=False)
+UNIQUE = Kind(tag=":unique", takes_members=True, is_additive=False, has_estimates=True)
 
 KIND_BY_TAG = {kind.tag: kind for kind in (SUM, UNIQUE)}
