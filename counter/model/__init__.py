@@ -1,1 +1,7 @@
-"""What a counter is: its name, and its windows. These are pure functions and immutable values."""
+"""What a counter is. These are pure functions and immutable values.
+
+names.py      Names, and their suffixes. Start here.
+kinds.py      Sums and unique counts.
+windows.py    When windows start and end.
+retention.py  How many past windows to keep.
+"""
