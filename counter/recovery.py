@@ -18,8 +18,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from counter.api import criteria, export
 from counter.api.params import Query
+from counter.api.reports import criteria, export
 from counter.cluster.cluster import Cluster
 from counter.config import Config
 from counter.crdt.table import new_id

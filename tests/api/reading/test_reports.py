@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.api import export
+from counter.api.reports import export
 from tests.helpers import UNREACHABLE, connect, get_problem
 
 

@@ -18,9 +18,9 @@ from itertools import groupby, islice
 from operator import attrgetter
 
 from counter.api import freshness, long_requests
-from counter.api.coverage import Coverage
-from counter.api.criteria import Criteria, parse_criteria
-from counter.api.groups import GroupOf, group_by_suffix
+from counter.api.reports.coverage import Coverage
+from counter.api.reports.criteria import Criteria, parse_criteria
+from counter.api.reports.groups import GroupOf, group_by_suffix
 from counter.api.router import Request
 from counter.errors import Invalid
 from counter.model.names import suffix_of

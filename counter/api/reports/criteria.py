@@ -3,9 +3,9 @@
 import re
 from dataclasses import dataclass
 
-from counter.api import groups
 from counter.api.params import Query
 from counter.api.periods import Period, parse_period
+from counter.api.reports import groups
 from counter.api.router import Request
 from counter.errors import Invalid
 from counter.model.names import NO_SUFFIX, PLAIN, SUFFIX, Suffix, parse_suffix

@@ -13,11 +13,12 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from operator import itemgetter
 
-from counter.api import export, named_counts, readiness
+from counter.api import readiness
 from counter.api.accuracy import describe_accuracy
 from counter.api.reads import COUNT_PARAMETERS, list_windows
+from counter.api.reports import export, named_counts
+from counter.api.reports.selection import Selection
 from counter.api.router import Request
-from counter.api.selection import Selection
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
 from counter.model.names import PLAIN, parse_name

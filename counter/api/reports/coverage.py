@@ -14,8 +14,8 @@ from collections.abc import Collection
 from functools import cached_property
 
 from counter.api import readiness
-from counter.api.criteria import Criteria
 from counter.api.periods import Period
+from counter.api.reports.criteria import Criteria
 from counter.crdt.cutoffs import window_expired
 from counter.errors import Invalid, Rejected
 from counter.model.names import PLAIN, Suffix
