@@ -1,18 +1,19 @@
-"""Which writer id a node writes under, and how nodes pass those ids on.
+"""Writer ids (replica ids, in CRDT terms), and how nodes recycle them across restarts.
 
-Two nodes must never use the same writer id at once, or two increments would get the same UUID. A
-node could make up a new id whenever it starts, but every writer adds a subtotal to each counter
-that it increments. So nodes reuse the ids, by writing Owner rows:
+Each write is identified by a writer id and a sequence number, so two nodes must never use the same
+writer id at once. Generating a new id at every start would be safe, but would leak memory: a
+counter stores a separate subtotal for every writer id that has incremented it. So nodes pass their
+ids on. A replicated Owner row says which node may use an id:
 
-    1. Node A shuts down. As its last write, A names B as the owner of A's writer id.
-    2. B receives that row, and with it all of A's earlier writes. B keeps the id, unused.
-    3. Node C joins. B names C as the owner, and C continues where A left off.
+    1. Node A shuts down. As its last write, A makes B the owner of A's writer id.
+    2. B receives that row, and with it all of A's earlier writes. B holds the id as a spare.
+    3. Node C joins. B makes C the owner, and C continues A's subtotals.
 
-A lone node leaves its writer id to its own next run instead; see disk/sidecars.py.
+A node that has been given no id, for example after a crash, generates a new one. A standalone node
+has no peer to hand its id to, and saves it beside its data file instead; see disk/sidecars.py.
 
-A node that has been given no writer id, for example after a crash, makes up a new one. An Owner row
-names a node by its node id, which is new at every start. So the Owner rows in an old or copied data
-file never name the node that loads the file.
+An Owner row refers to the owner by its *node id*, which is a different id and is never reused. So a
+node that loads an old or copied data file cannot mistake itself for the owner of a writer id in it.
 """
 
 from counter.crdt.row_keys import Owner
@@ -24,7 +25,7 @@ class WriterIds:
 
     Attributes:
         current: The id that this node writes under, or None until its first write.
-        unused: The other ids that this node owns, in the order in which it received them.
+        unused: The spare ids that this node owns, in the order in which it received them.
     """
 
     def __init__(self, table: Table, node_id: str) -> None:
@@ -39,7 +40,7 @@ class WriterIds:
         return self.current or next(iter(self.unused), None)
 
     def get_or_create(self) -> str:
-        """Return the id to write under. The first call takes an unused id, or makes up an id."""
+        """Return the id to write under. The first call takes a spare id, or generates one."""
         if self.current is None:
             self.current = self.unused.pop(0) if self.unused else new_id()
         return self.current
@@ -55,7 +56,7 @@ class WriterIds:
             self._table.write(current, Owner(writer), successor_id)
 
     def offer_unused_id(self, node_id: str) -> None:
-        """Give an unused writer id to a joining node, unless it has already been given one."""
+        """Give a spare writer id to a joining node, unless it has already been given one."""
         # If this node has not written yet, it needs one of the ids itself.
         ids_to_keep = 1 if self.current is None else 0
         has_surplus = len(self.unused) > ids_to_keep
@@ -63,7 +64,7 @@ class WriterIds:
             self._table.write(self.get_or_create(), Owner(self.unused[-1]), node_id)
 
     def on_change(self, writer: str, owner_id: str | None) -> None:
-        """Record the new owner of a writer id. None means that the Owner row has been removed."""
+        """Update the ids after an Owner row has changed. `owner_id` is None if it was removed."""
         self._owner_by_writer[writer] = owner_id
 
         if writer == self.current:

@@ -1,12 +1,19 @@
-"""The checks that keep a report from being silently incomplete.
+"""Makes a report fail if part of its period has expired, instead of returning too low a number.
 
-Suppose that views/a@1d keeps 400 days, whereas views/b@1d kept only 30 days and has expired
-altogether. The sum of views/ over 90 days would then lack views/b. A period therefore has to be
-within the retention of every counter that matches, and of every counter that used to match. That
-is checked after each page is copied, because windows may expire while a report is being read.
+A *report* (GET /sum or GET /counts) reads all the counters that match a prefix or a pattern, often
+over a *period* such as the last 90 days. A counter has one count per time *window*, and the suffix
+of its name gives the width: 1d in views/a@1d.
 
-Each response of a listing checks its own counters and the first one of the next response. Together
-they check every match, so one of them fails if the listing would be incomplete.
+Suppose that views/a@1d keeps 400 days, whereas views/b@1d kept only 30 and has expired altogether.
+A sum of views/ over 90 days would silently omit views/b. So the period must pass two checks:
+
+    1. It is within the retention (--keep) of every matching counter.
+    2. It does not begin before a *cutoff* for the prefix. A cutoff is a low-water mark that expiry
+       leaves behind (see crdt/cutoffs.py), so it also covers counters that no longer exist.
+
+selection.py reads the counters in chunks. It calls record() for each match, and check() after each
+chunk, because windows may expire meanwhile. In a paginated listing, each response checks its own
+counters and the first one of the next response, so some response fails if the listing has a gap.
 """
 
 import math
@@ -24,11 +31,11 @@ from counter.node.node import Node
 
 
 class Coverage:
-    """Records a report's matches, and checks that all of them keep its period."""
+    """Tracks the counters that match one report, and checks that they still have its period."""
 
     def __init__(self, node: Node, criteria: Criteria, now: float) -> None:
-        # For each suffix, the fewest past windows that a match keeps, or 0 without a period.
-        self._shortest_keeps: dict[Suffix, int] = {}
+        # For each suffix, the shortest retention of any match, in windows. 0 if there is no period.
+        self._min_retention: dict[Suffix, int] = {}
         self._node = node
         self._calendar = node.store.calendar
         self._cutoffs = node.store.cutoffs
@@ -38,21 +45,22 @@ class Coverage:
     @property
     def suffixes(self) -> Collection[Suffix]:
         """The suffixes of the matches so far."""
-        return self._shortest_keeps.keys()
+        return self._min_retention.keys()
 
     def record(self, counter: str, suffix: Suffix) -> None:
         """Record a matching counter."""
         period = self._criteria.period
         keep = windows_to_keep(self._cutoffs.policy, counter, suffix) if period else 0
-        if keep < self._shortest_keeps.get(suffix, math.inf):
-            self._shortest_keeps[suffix] = keep
+        if keep < self._min_retention.get(suffix, math.inf):
+            self._min_retention[suffix] = keep
 
     @cached_property
     def windows(self) -> range:
-        """The period's windows. Raises Rejected.
+        """The numbers of the windows in the period. Raises Rejected.
 
-        The first use fixes them from the matches so far, and check() tests later matches against
-        them. Unless ?window gives the width, at least one match must have been recorded.
+        They can depend on the matches, as with ?last=all. They are computed once, from the matches
+        so far, and check() tests later matches against them. Unless ?window gives the width, at
+        least one match must have been recorded.
         """
         assert self._criteria.period
         self._check_clock()
@@ -61,13 +69,13 @@ class Coverage:
 
     def require_one_suffix(self) -> Suffix:
         """Return the suffix in ?window, or else of the matches. Raises Invalid if those differ."""
-        if len(self._shortest_keeps) > 1:
-            choices = " or window=".join(sorted(suffix.text for suffix in self._shortest_keeps))
+        if len(self._min_retention) > 1:
+            choices = " or window=".join(sorted(suffix.text for suffix in self._min_retention))
             raise Invalid(f"several kinds of counter match; add window={choices}")
-        return self._criteria.suffix or next(iter(self._shortest_keeps))
+        return self._criteria.suffix or next(iter(self._min_retention))
 
     def check(self) -> None:
-        """Raise Rejected if the period does not suit the matches, or a window may be missing."""
+        """Raise Rejected if the period is invalid for the matches, or part of it has expired."""
         self._check_clock()
         self.check_period()
 
@@ -85,9 +93,10 @@ class Coverage:
 
     def _check_clock(self) -> None:
         """Raise Rejected if this node's clock cannot be trusted to find the current windows."""
-        if any(suffix.width is not PLAIN for suffix in self._shortest_keeps):
+        if any(suffix.width is not PLAIN for suffix in self._min_retention):
             readiness.require_clock(self._node)
 
+        # If even the current window is before a cutoff, a clock must have been set back.
         criteria = self._criteria
         for suffix in [criteria.suffix] if criteria.suffix else self._cutoffs.suffixes():
             first_intact = self._cutoffs.first_intact(criteria.prefix, suffix)
@@ -96,7 +105,10 @@ class Coverage:
                 raise window_expired(self._calendar, suffix, first_intact)
 
     def _require_kept_for_every_suffix(self, period: Period) -> None:
-        """Raise Rejected if a report may be empty only because its counters have expired."""
+        """Raise Rejected if a report may be empty only because its counters have expired.
+
+        With no match and no ?window, the suffix is unknown, so try each one that has a cutoff.
+        """
         for suffix in sorted(self._cutoffs.suffixes()):
             has_lost_windows = self._first_intact(suffix) > 0
             kept = self._kept_by_all(suffix)
@@ -106,9 +118,9 @@ class Coverage:
                 raise Rejected(expired.reason, detail, since=expired.fields["since"])
 
     def _kept_by_all(self, suffix: Suffix) -> range:
-        """Return the windows that no counter under the prefixes has lost, even an expired one."""
-        keep = self._shortest_keeps.get(suffix)
-        if keep is None:
+        """Return the windows that pass both checks in the module's docstring."""
+        keep = self._min_retention.get(suffix)
+        if keep is None:  # Nothing has matched, so use the retention of the prefixes themselves.
             prefixes = self._criteria.readable_prefixes
             keep = min(windows_to_keep(self._cutoffs.policy, each, suffix) for each in prefixes)
 
@@ -116,5 +128,6 @@ class Coverage:
         return range(max(current - keep, self._first_intact(suffix)), current + 1)
 
     def _first_intact(self, suffix: Suffix) -> int:
+        """Return the highest cutoff for the counters that this report may read, or 0."""
         prefixes = self._criteria.readable_prefixes
         return max(self._cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
