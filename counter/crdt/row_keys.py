@@ -116,12 +116,12 @@ class Cutoff(NamedTuple):
     Attributes:
         scope: The counters that have lost windows.
         author: The writer of the note.
-        is_from_lone_node: Whether the node had no peers then; see cluster/validation.py.
+        is_from_standalone_node: Whether the node had no peers then; see cluster/validation.py.
     """
 
     scope: Scope
     author: str
-    is_from_lone_node: bool = False
+    is_from_standalone_node: bool = False
     tag: str = "cutoff"
 
 

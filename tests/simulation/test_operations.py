@@ -63,7 +63,7 @@ def count_once(network, file, seeds=()):
     return write_id
 
 
-def test_restarts_of_a_lone_node_add_no_rows(network):
+def test_restarts_of_a_standalone_node_add_no_rows(network):
     file = network.new_path()
     assert len({count_once(network, file) for _ in range(5)}) == 5
     node = network.start("h1:1", file=file)
@@ -81,7 +81,7 @@ def test_a_restored_folder_never_reuses_an_id(network, tmp_path, destination):
     assert count_once(network, tmp_path / destination / "data").writer != later.writer
 
 
-def test_a_lone_node_that_crashed_before_saving_never_reuses_an_id(network):
+def test_a_standalone_node_that_crashed_before_saving_never_reuses_an_id(network):
     file = network.new_path()
     count_once(network, file)
     node = network.start("h1:1", file=file)
@@ -92,7 +92,7 @@ def test_a_lone_node_that_crashed_before_saving_never_reuses_an_id(network):
 
 
 @pytest.mark.parametrize("seed", ["h2:1", "absent:1"])
-def test_a_lone_node_that_is_given_a_seed_takes_a_new_writer_id(network, seed):
+def test_a_standalone_node_that_is_given_a_seed_takes_a_new_writer_id(network, seed):
     """The seed may have started from a clone of the same disk."""
     file = network.new_path()
     alone = count_once(network, file)

@@ -43,12 +43,12 @@ def test_a_strict_write_waits_for_at_least_two_nodes(cluster, query, min_acks):
     assert cluster[0].post(f"/increment?strict=true{query}").json()["acks"] >= min_acks
 
 
-def test_a_lone_node_waits_for_its_data_file(start_node, tmp_path):
+def test_a_standalone_node_waits_for_its_data_file(start_node, tmp_path):
     node = start_node(data=str(tmp_path / "data"))
     assert node.post("/increment?strict=true").json()["durable"] is True
 
 
-def test_a_lone_node_without_a_data_file_waits_for_nothing(node):
+def test_a_standalone_node_without_a_data_file_waits_for_nothing(node):
     response = node.post("/increment?strict=true&timeout=30")
     assert response.status_code == 200
     assert list(response.json()) == ["id", "name", "count"]
