@@ -238,7 +238,7 @@ DISGUISES = [
 ]
 
 
-def test_peer_endpoints_and_metrics_are_out_of_reach(start_proxy, node):
+def test_peer_endpoints_and_metrics_are_denied(start_proxy, node):
     """This node has neither tokens nor a secret, so only the proxy protects it."""
     proxy = start_proxy([node.address] * 3)
     paths = ["internal/sync", "%69nternal/sync", "internal%2fsync", "metrics", "%6detrics"]

@@ -151,7 +151,7 @@ class Selection:
 
     def _pause_or_abort(self) -> None:
         """Pause between two pages, or raise Rejected if the report should not go on."""
-        if self._request.http.has_hung_up():
+        if self._request.http.has_disconnected():
             raise Invalid("the caller has closed its side of the connection")
         long_requests.admit(self._node, self._request.http, self._request.grant)
         time.sleep(YIELD_S)  # Locks are not fair, so a waiting write needs time to get in.

@@ -19,15 +19,15 @@ RETRY_AFTER_S = 10
 
 
 def is_full(log: KeyLog, capacity: int, quota: str) -> bool:
-    """Return whether a quota has no room for another key."""
-    room = capacity - log.size
+    """Return whether a quota has no free for another key."""
+    free = capacity - log.size
     if quota == NO_QUOTA:
-        return room <= 0
+        return free <= 0
 
     used = log.size_by_quota[quota]
     if quota == PUBLIC_QUOTA and used >= PUBLIC_FRACTION * capacity:
         return True
-    return used >= room
+    return used >= free
 
 
 def usage_ratio(log: KeyLog, capacity: int) -> float:

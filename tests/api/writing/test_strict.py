@@ -88,7 +88,7 @@ def stall(monkeypatch):
     return stall
 
 
-def test_a_write_whose_caller_has_hung_up_does_not_count(node_and_caller, stall):
+def test_a_write_whose_caller_has_disconnected_does_not_count(node_and_caller, stall):
     node, caller = node_and_caller
     caller.sendall(ORDER)
     assert stall.has_begun.wait(DEADLINE_S)
@@ -105,7 +105,7 @@ def test_a_timeout_of_0_lets_the_holder_write_without_waiting(node):
     assert node.post("/increment?strict=true&timeout=0").json()["count"] == 2
 
 
-def test_a_caller_that_sends_its_next_request_early_has_not_hung_up(node_and_caller, stall):
+def test_a_caller_that_sends_its_next_request_early_has_not_disconnected(node_and_caller, stall):
     node, caller = node_and_caller
     caller.sendall(ORDER)
     assert stall.has_begun.wait(DEADLINE_S)
