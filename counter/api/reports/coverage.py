@@ -18,7 +18,6 @@ counters and the first one of the next response, so some response fails if the l
 
 import math
 from collections.abc import Collection
-from functools import cached_property
 
 from counter.api import readiness
 from counter.api.periods import Period
@@ -36,6 +35,7 @@ class Coverage:
     def __init__(self, node: Node, criteria: Criteria, now: float) -> None:
         # For each suffix, the shortest retention of any match, in windows. 0 if there is no period.
         self._min_retention: dict[Suffix, int] = {}
+        self._windows: range | None = None  # the result of resolve_period(), once it has run
         self._node = node
         self._calendar = node.store.calendar
         self._cutoffs = node.store.cutoffs
@@ -54,18 +54,17 @@ class Coverage:
         if keep < self._min_retention.get(suffix, math.inf):
             self._min_retention[suffix] = keep
 
-    @cached_property
-    def windows(self) -> range:
-        """The numbers of the windows in the period. Raises Rejected.
+    def resolve_period(self, period: Period) -> range:
+        """Return the numbers of the windows in the report's period. Raises Rejected.
 
-        They can depend on the matches, as with ?last=all. They are computed once, from the matches
-        so far, and check() tests later matches against them. Unless ?window gives the width, at
-        least one match must have been recorded.
+        The windows' width comes from ?window, or else from a recorded match. Every call returns the
+        same windows, so that ?last=all does not shrink if some of them expire during the report.
         """
-        assert self._criteria.period
-        self._check_clock()
-        suffix = self.require_one_suffix()
-        return self._criteria.period.windows(suffix, self._kept_by_all(suffix))
+        if self._windows is None:
+            self._check_clock()
+            suffix = self.require_one_suffix()
+            self._windows = period.windows(suffix, self._kept_by_all(suffix))
+        return self._windows
 
     def require_one_suffix(self) -> Suffix:
         """Return the suffix in ?window, or else of the matches. Raises Invalid if those differ."""
@@ -86,7 +85,7 @@ class Coverage:
         if period and is_width_known:
             suffix = self.require_one_suffix()
             first_kept = self._kept_by_all(suffix).start
-            if self.windows.start < first_kept:
+            if self.resolve_period(period).start < first_kept:
                 raise window_expired(self._calendar, suffix, first_kept)
         elif period:
             self._require_kept_for_every_suffix(period)

@@ -179,7 +179,7 @@ class Selection:
     def _copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
         suffix = suffix_of(name)
         if self.criteria.period:
-            windows = self.coverage.windows
+            windows = self.coverage.resolve_period(self.criteria.period)
         elif self._is_export:  # Future windows are included, since a client's clock may be ahead.
             kept = [self._store.cutoffs.kept(counter, suffix, self._now) for counter in counters]
             windows = range(max((each.start for each in kept), default=0), MAX_TIME)
@@ -189,10 +189,15 @@ class Selection:
         return view.copy(name, suffix, counters, windows)
 
     def _keep_active(self, view: View, counters: Iterable[str]) -> Iterator[str]:
-        """Return the counters written in the period, or without a period those that still exist."""
-        if self.criteria.period is None:
-            return filter(view.has_counter, counters)
-        return (each for each in counters if view.is_written(each, self.coverage.windows))
+        """Yield the counters written in the period, or without a period those that still exist."""
+        period = self.criteria.period
+        for counter in counters:
+            if period is None:
+                is_active = view.has_counter(counter)
+            else:
+                is_active = view.is_written(counter, self.coverage.resolve_period(period))
+            if is_active:
+                yield counter
 
     # Groups
 
