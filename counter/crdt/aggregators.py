@@ -1,10 +1,11 @@
-"""The interface through which the store counts, whatever the kind of a counter is.
+"""The interface that lets the store update and read a counter without knowing its kind.
 
-sums.py implements it for ordinary counters, and uniques.py for those that count members. Both keep
-their state in subtotals, so the same code replicates, saves and expires them.
+There are two kinds. sums.py implements ordinary counters, which add up amounts, and uniques.py
+implements unique counters, which count distinct members. Both keep their state in subtotal rows, so
+they share the code for replication, saving and expiry.
 
-A third kind would need more than an Aggregator: resets.py subtracts amounts from subtotals, and so
-would have to learn what that means for the new kind.
+Adding a third kind would take more than a new Aggregator. resets.py implements a reset by
+subtracting amounts from subtotals, so it would need a rule for the new kind too.
 """
 
 from typing import Any, Protocol
@@ -14,26 +15,27 @@ from counter.crdt.retries.records import Increment
 
 
 class Aggregator(Protocol):
-    """Adds values to the counters of one kind, and turns their subtotals into counts."""
+    """Adds values to the counters of one kind, and turns their subtotals into counts.
+
+    add() and count() use the live table and index, so the caller must hold the store's lock.
+    total() and by_window() need no lock, because they read a snapshot from SubtotalIndex.copy().
+    """
 
     def add(
         self, writer: str, counter: str, window: int, value: Any, now: float
     ) -> Increment | None:
-        """Add an amount or a member to a window, at the Unix time `now`. This needs the lock.
+        """Add `value`, an amount or a member, to a counter's window. `now` is the Unix time.
 
         Returns:
-            What has to be taken back if another node has counted the same request, or None if
-            counting the value twice does no harm.
+            The increment to undo if another node turns out to have counted the same request, or
+            None if adding the value twice is harmless, as it is for a member.
         """
 
     def count(self, counter: str, window: int) -> int:
-        """Return the count in a window, or 0 if it has never been written. This needs the lock."""
+        """Return the count in a window, or 0 if the window has never been written."""
 
     def total(self, subtotals: Subtotals, period: range) -> int | None:
-        """Return the count over a range of windows, or None if none of them has been written.
-
-        This works on a copy of some subtotals, and so needs no lock.
-        """
+        """Return the count over a range of windows, or None if none of them has been written."""
 
     def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:
-        """Return the count in each written window of a period, oldest first. This needs no lock."""
+        """Return the count for each written window in the range `period`, oldest first."""

@@ -1,4 +1,7 @@
-"""The types of row in the table. The class of a row's key says what the row's value means.
+"""The schema of the replicated table: the types of row key, and the value that goes with each.
+
+The table (table.py) is a single key-value map that holds counts, resets and bookkeeping, so that
+one mechanism replicates and saves them all. The class of a row's key says what its value means:
 
     key          value                                                     explained in
     Subtotal     Amounts: what one writer has added to each window         sums.py
@@ -9,12 +12,13 @@
     Owner        str: the id of the node that may use a writer id          writer_ids.py
     Salt         int: unused, because the salt is in the key itself        uniques.py
 
-Keys are named tuples, which are small, quick to hash and easy to encode as JSON. Tuples with equal
-fields are equal whatever their class, so each key ends with a `tag` that tells the classes apart.
-The tags are part of the protocol and of the file format, so they stay when a class is renamed.
+Keys are named tuples, which are small, fast to hash and easy to encode as JSON. But Python ignores
+the class when it compares tuples, so each key ends with a `tag` that identifies its type. The tags
+are part of the protocol and the file format, so some keep an older name, like "shard" for Subtotal.
 
-Where several nodes might record the same fact, the key also names its `author`, which is the writer
-of the row. This upholds invariant 4 in table.py.
+If a key can be removed, only one writer may ever give it a value (invariant 4 in table.py). But two
+nodes may record the same fact, for example by resetting the same subtotal. Such keys therefore
+include the `author`, the id of the row's writer, which gives each writer a separate row.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,7 +30,7 @@ from counter.model.retention import Scope
 
 
 class Subtotal(NamedTuple):
-    """The key of the row with what one writer has added to one block of a counter.
+    """The key of what one writer has added to a counter in one block of 32 windows.
 
     `start` is the sequence number of the write that created the row. A writer begins a new subtotal
     after a reset, and `start` distinguishes the new subtotal from the old one.
@@ -36,11 +40,11 @@ class Subtotal(NamedTuple):
     block: int
     writer: str
     start: int
-    tag: str = "shard"  # The name of this type of row in messages and files.
+    tag: str = "shard"
 
 
 class ResetValue(NamedTuple):
-    """The key of the value that a reset gave to a window. `writer` and `seq` name the reset."""
+    """The key of the value that a reset gave to a window. `writer` and `seq` are its write id."""
 
     counter: str
     window: int
@@ -50,7 +54,6 @@ class ResetValue(NamedTuple):
 
     @property
     def block(self) -> int:
-        """The block that contains the window."""
         return block_of(self.window)
 
     @property
@@ -77,7 +80,7 @@ class Baseline(NamedTuple):
 
 
 class Undo(NamedTuple):
-    """The key of a list of duplicates in a subtotal. `seq` is that of the first duplicate."""
+    """The key of a list of increments to subtract from `subtotal`. `seq` is that of the first."""
 
     subtotal: Subtotal
     seq: int
@@ -86,7 +89,7 @@ class Undo(NamedTuple):
 
 
 class Duplicate(NamedTuple):
-    """An increment that must be subtracted again, because another node counted the same request."""
+    """An increment that must be undone, because another node counted the same request."""
 
     seq: int
     window: int
@@ -95,12 +98,12 @@ class Duplicate(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Duplicates:
-    """The value of an undo: some duplicates, packed into one array of integers.
+    """The value of an Undo row: a list of Duplicate tuples, flattened into one array of integers.
 
-    A list of tuples would take ten times the memory, for as long as the subtotal exists.
+    An undo is kept for as long as its subtotal, and the tuples would take ten times the memory.
     """
 
-    numbers: Sequence[int]  # the fields of one duplicate after another
+    numbers: Sequence[int]  # seq, window, amount, seq, window, amount, ...
 
     @classmethod
     def pack(cls, duplicates: Iterable[Duplicate]) -> "Duplicates":
@@ -111,12 +114,13 @@ class Duplicates:
 
 
 class Cutoff(NamedTuple):
-    """A note that old windows have been deleted from the counters in a scope.
+    """The key of a low-water mark: windows before the row's value may have been deleted.
 
     Attributes:
-        scope: The counters that have lost windows.
-        author: The writer of the note.
-        is_from_standalone_node: Whether the node had no peers then; see cluster/validation.py.
+        scope: The counters that the cutoff applies to, selected by suffix and name prefix.
+        author: The writer of the cutoff.
+        is_from_standalone_node: Whether the node had no peers when it wrote the cutoff. A cluster
+            that still keeps those windows rejects such a cutoff; see cluster/validation.py.
     """
 
     scope: Scope
@@ -126,14 +130,14 @@ class Cutoff(NamedTuple):
 
 
 class Owner(NamedTuple):
-    """The key of the id of the node that may use a writer id."""
+    """The key of the row that says which node may use the writer id `writer`."""
 
     writer: str
     tag: str = "owner"
 
 
 class Salt(NamedTuple):
-    """The secret text with which the members of unique counters are hashed."""
+    """A key that holds the secret salt for hashing the members of unique counters."""
 
     created_at: int
     text: str
@@ -142,4 +146,4 @@ class Salt(NamedTuple):
 
 RowKey = Subtotal | ResetValue | Baseline | Undo | Cutoff | Owner | Salt
 Value = Amounts | Duplicates | str | int
-AnySubtotal = Subtotal | ResetValue  # The value of a reset counts like one more subtotal.
+AnySubtotal = Subtotal | ResetValue  # A reset value is added to a count like any subtotal.

@@ -1,13 +1,16 @@
-"""Ordinary counters, whose count is a sum.
+"""Incrementing and reading ordinary counters, whose count is the sum of their increments.
 
-Each writer adds to its own subtotal of a counter, so two nodes never write to the same row. A count
-is the sum of the subtotals, as in a PN-counter. One subtotal covers a block of 32 windows:
+If all nodes updated one shared total, concurrent increments would overwrite each other. So, as in a
+PN-counter, each writer adds only to its own row, called a *subtotal*, and a read adds up the
+subtotals of all writers. One subtotal covers a block of 32 consecutive windows:
 
     Subtotal("visits@1d", block 641, writer A)   first day: 17, second day: 2
-    Subtotal("visits@1d", block 641, writer B)   first day: 5, which makes 22 on that day
+    Subtotal("visits@1d", block 641, writer B)   first day: 5
 
-That is all there is to most counters. If a counter has been reset, or a retry has been counted
-twice, part of a subtotal no longer counts. resets.py works out what remains of such a subtotal.
+Here the count is 22 for the first day, and 2 for the second.
+
+If a counter has been reset, or a retry has been counted twice, part of a subtotal no longer counts.
+resets.py computes what remains, and reads get those net amounts from the index in subtotals.py.
 """
 
 from counter.crdt import blocks
@@ -29,9 +32,10 @@ class Sums(Aggregator):
         self._corrections = corrections
 
     def add(self, writer: str, counter: str, window: int, value: int, now: float) -> Increment:
-        """Add an amount to a writer's subtotal of a counter, and return what has been added.
+        """Add `value` to a writer's subtotal, and return the details needed to undo the increment.
 
-        A subtotal is created if the writer has none for the window, or if a reset has closed it.
+        A new subtotal is created if the writer has no open one for the window's block. A reset
+        closes a subtotal, so that the subtotal stops growing and can be garbage collected.
         """
         for subtotal in self._index.of_block(counter, window):
             key = subtotal.key
@@ -41,7 +45,7 @@ class Sums(Aggregator):
         return self.create(writer, counter, window, value)
 
     def create(self, writer: str, counter: str, window: int, amount: int) -> Increment:
-        """Begin a new subtotal with an amount in one window."""
+        """Write a new subtotal that has `amount` in `window`, and no other windows."""
         key = Subtotal(counter, blocks.block_of(window), writer, start=self._table.next_seq)
         row = self._table.write(writer, key, blocks.single(window, amount))
         return Increment(key.start, window, row.seq, amount)
@@ -53,8 +57,9 @@ class Sums(Aggregator):
         if is_new_window or self._corrections.is_corrected(subtotal.key):
             return self._table.write(row.writer, subtotal.key, amounts)
 
-        # Only an amount has changed. Putting it straight into the index is much quicker than
-        # letting the table mark the counter as stale.
+        # Fast path. Table.write() would mark the counter as stale, and the next read would have to
+        # refresh it. But no window is new and nothing has to be subtracted, so the new amounts can
+        # go straight into the index.
         subtotal.amounts = amounts
         return self._table.overwrite(row, amounts)
 
@@ -73,7 +78,7 @@ class Sums(Aggregator):
         return blocks.total(subtotals, period)
 
     def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:
-        """Return the sum in each window of a period that has been written, oldest first."""
+        """Return the sum for each written window in the range `period`, oldest first."""
         counts: dict[int, int] = {}
         for block, sums in blocks.add_up_by_block(subtotals, period).items():
             counts.update(blocks.list_written(block, sums))
