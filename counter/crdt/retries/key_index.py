@@ -1,15 +1,18 @@
-"""Finds the record of an idempotency key, in 12 bytes for each key. A dictionary would take 100.
+"""A compact hash index from an idempotency key to the write ids of its records.
 
-The index is a hash table that stores a *fingerprint* of each key instead of the key itself:
+A node may hold ten million keys, and a dictionary would take 100 bytes for each. An entry of this
+index takes 12, because it stores a 16-bit *fingerprint* instead of the key itself:
 
     hash(key) --> bucket 9041, fingerprint 7c1e
 
     bucket 9041:   [ 03aa, writer A, seq 17 ] [ 7c1e, writer B, seq 402 ] ...
 
-So write 402 of B may have that key, and the caller unpacks its record to make sure. Two keys rarely
-share both a bucket and a fingerprint, and when they do, a lookup merely unpacks one page too many.
+Here write 402 of B is a candidate. As with a Bloom filter, false positives are possible, so the
+caller must decompress the page that holds the record, and compare the key. Two keys rarely share
+both a bucket and a fingerprint, and when they do, the only cost is decompressing an extra page.
 
-A record is indexed under each of its `index_terms`, of which the first is the hash of its key.
+The indexed strings are called *terms*. A record has one or two (see Record.index_terms), and the
+first is the hash of its key.
 """
 
 import struct
@@ -25,16 +28,16 @@ INDEX_ENTRY = struct.Struct("<HHQ")  # a fingerprint, a hash of the writer, and 
 
 
 class KeyIndex:
-    """Says which records may have a term. Not thread-safe."""
+    """Maps a term to the records that may have it. Not thread-safe."""
 
     def __init__(self) -> None:
-        # A bucket is an unsorted string of entries, which bytearray.find() searches quickly.
+        # A bucket holds its packed entries back to back, unsorted. bytearray.find() scans it fast.
         self._buckets: dict[int, bytearray] = defaultdict(bytearray)
 
     def add(self, writer: str, terms: Iterable[tuple[int, str]]) -> None:
-        """Add the terms of some of a writer's records, each with its record's sequence number."""
+        """Index some records of `writer`, given as (sequence number, term) pairs."""
         writer_hash = _short_hash(writer)
-        # This repeats _locate(), because a call for each key would slow down a node's start.
+        # _locate() is inlined, because a function call for each key would slow down startup.
         for seq, term in terms:
             fingerprint, bucket_number = divmod(hash(term) & HASH_MASK, BUCKETS)
             self._buckets[bucket_number] += INDEX_ENTRY.pack(fingerprint, writer_hash, seq)
@@ -50,7 +53,10 @@ class KeyIndex:
             del self._buckets[bucket_number]
 
     def find(self, term: str, writers: Collection[str]) -> set[tuple[int, str]]:
-        """Return the sequence number and the writer of each record that may have a term."""
+        """Return (sequence number, writer) for each record that may have `term`.
+
+        An entry stores only a hash of its writer id, so `writers` must list the ids to match it to.
+        """
         bucket_number, fingerprint = _locate(term)
         bucket = self._buckets.get(bucket_number, b"")
         found: set[tuple[int, str]] = set()
@@ -71,11 +77,11 @@ def _short_hash(writer: str) -> int:
 
 
 def _search(bucket: bytes | bytearray, prefix: bytes) -> list[int]:
-    """Return the offset of each entry in a bucket that begins with a prefix."""
+    """Return the byte offset of each entry in `bucket` that begins with `prefix`."""
     offsets = []
     offset = bucket.find(prefix)
     while offset >= 0:
-        if offset % INDEX_ENTRY.size == 0:
+        if offset % INDEX_ENTRY.size == 0:  # Ignore matches that start in the middle of an entry.
             offsets.append(offset)
         offset = bucket.find(prefix, offset + 1)
     return offsets

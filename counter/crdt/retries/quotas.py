@@ -1,10 +1,12 @@
-"""How the callers share --max-idempotency-keys, so that none of them can lock the others out.
+"""Quotas that divide --max-idempotency-keys, so that one caller cannot lock the others out.
 
-Each key counts toward a *quota*, such as that of its tenant; api/idempotency.py chooses which. A
-quota may fill half of the space that the other keys leave free. With a capacity of 100:
+A node that is full rejects requests with new keys. So keys are grouped into *quotas*: one for each
+tenant (a caller that may write only under certain prefixes), one for keys with a long TTL, and one
+for public writes. api/idempotency.py assigns them. A quota may fill half of the space that all
+other keys leave free. With a capacity of 100:
 
-    1. Tenant A can store 50 keys, which leaves room for 50.
-    2. Tenant B can then store 25 keys, which leaves room for 25.
+    1. Tenant A can store 50 keys, which leaves 50 free.
+    2. Tenant B can then store 25 keys, which leaves 25 free.
     3. Keys without a quota can fill the rest.
 
 In each function, `capacity` is the value of --max-idempotency-keys.
@@ -14,12 +16,12 @@ from counter.crdt.retries.keylog import KeyLog
 from counter.crdt.retries.records import NO_QUOTA, PUBLIC_QUOTA
 from counter.errors import Reason, Rejected
 
-PUBLIC_FRACTION = 0.1  # Anyone can send a public write, so their keys may fill only this share.
+PUBLIC_FRACTION = 0.1  # The share of the capacity that the keys of untrusted callers may fill.
 RETRY_AFTER_S = 10
 
 
 def is_full(log: KeyLog, capacity: int, quota: str) -> bool:
-    """Return whether a quota has no free for another key."""
+    """Return whether `quota` has reached its limit, and so cannot take another key."""
     free = capacity - log.size
     if quota == NO_QUOTA:
         return free <= 0
@@ -27,11 +29,14 @@ def is_full(log: KeyLog, capacity: int, quota: str) -> bool:
     used = log.size_by_quota[quota]
     if quota == PUBLIC_QUOTA and used >= PUBLIC_FRACTION * capacity:
         return True
-    return used >= free
+    return used >= free  # That is, the quota has half of the space that other keys leave free.
 
 
 def usage_ratio(log: KeyLog, capacity: int) -> float:
-    """Return how close the node is to rejecting some caller's keys, which it does at 1."""
+    """Return how close the node is to rejecting some caller's keys. Rejections begin at 1.
+
+    The largest quota fills first. The public quota is ignored, because it never causes a rejection.
+    """
     limited = log.size_by_quota.keys() - {NO_QUOTA, PUBLIC_QUOTA}
     largest = max((log.size_by_quota[quota] for quota in limited), default=0)
     return (log.size + largest) / capacity

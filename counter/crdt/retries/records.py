@@ -1,43 +1,45 @@
-"""The idempotency key of a request, and the record that nodes keep of that request.
+"""The data types for idempotency: a request's key, and the record that nodes keep of the request.
 
-If write 41 of writer A added 5 to `orders`, for a request with the key "order-17", its record says:
+Suppose that a request with the key "order-17" adds 5 to `orders`, as write 41 of writer A. The node
+then stores and replicates this record:
 
     key_hash       a hash of "order-17"
     request_hash   a hash of "add 5 to orders"
     increments     write 41 added 5 to window 0 of the subtotal that A began with write 12
 
-The hashes are for recognizing a retry. The increments are for taking the request back, if it turns
-out that another node has counted it too.
+A later request with the same two hashes is a retry. If only `key_hash` matches, the client has
+reused the key for a different request. `increments` is needed to undo the write, if another node
+turns out to have counted the same request; see deduplicator.py.
 
-A record has only hashes and numbers, so it does not preserve the name of a deleted counter.
+A record contains no counter names, so the name of a deleted counter does not linger in it.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-NO_QUOTA = "-"  # The quota of the keys that only the node's total capacity limits.
-PUBLIC_QUOTA = "public"  # The quota of all callers that have only the `count` permission.
-CHARACTERS_PER_KEY = 150  # Compressed, this much text takes about as much memory as one more key.
+NO_QUOTA = "-"  # Keys without a quota are limited only by --max-idempotency-keys.
+PUBLIC_QUOTA = "public"  # Shared by untrusted callers, who have only the `count` permission.
+CHARACTERS_PER_KEY = 150  # This much text, once compressed, takes about the memory of one key.
 
 
 @dataclass(slots=True)
 class IdempotencyKey:
-    """The Idempotency-Key header of a request.
+    """A request's Idempotency-Key header and related details, as parsed by api/idempotency.py.
 
-    Two tenants may both choose the key "event-1". So if a node has access tokens, it hashes each
-    key together with a *namespace*, such as tokens/acme/.
+    Two tenants may both choose the key "event-1", and their keys must not collide. So a node with
+    access tokens hashes each key together with a *namespace*, a name prefix such as tokens/acme/.
 
     Attributes:
         key_hash: A hash of the key and its namespace.
-        request_hash: A hash of what the request asks for, which tells a retry from a reused key.
+        request_hash: A hash of the requested changes, to distinguish a retry from a reused key.
         ttl_s: How long a retry is recognized, in seconds.
         quota: The group of keys that this key counts toward; see quotas.py.
-        sent_at: The Unix time of the client's first attempt, if the client gave that time.
-        bare_key_hash: A hash of the key alone, or "" if the key has no namespace anyway.
-        ranks: The place that each entry of the request would have if the entries were sorted. For
-            the batch {"b": 1, "a": 1}, this is [1, 0]. Records refer to entries by rank, because
-            a retry may list the same entries in another order.
+        sent_at: The Unix time of the client's first attempt, from the optional Idempotency-Time.
+        bare_key_hash: A hash of the key without its namespace, or "" if there is no namespace.
+        ranks: The index that each entry of the request would have if the entries were sorted. For
+            the batch {"b": 1, "a": 1}, this is [1, 0]. Records refer to entries by rank instead of
+            position, because a retry may list the same entries in another order.
     """
 
     key_hash: str
@@ -51,10 +53,10 @@ class IdempotencyKey:
 
 @dataclass(slots=True)
 class Increment:
-    """What one entry of a request has added, with everything that is needed to take it back.
+    """What one entry of a request has added to a subtotal, in enough detail to undo it.
 
     Attributes:
-        subtotal_start: The `start` of the subtotal, which identifies it among those of its writer.
+        subtotal_start: Subtotal.start, which identifies the subtotal among those of its writer.
         window: The window that was incremented.
         seq: The sequence number of the increment.
         amount: The amount that was added.
@@ -73,8 +75,9 @@ class Record(NamedTuple):
         seq, writer: The id of the write. They come first, so that records sort by that id.
         key_hash, request_hash, quota, ttl_s, bare_key_hash: As in IdempotencyKey.
         created_at: The Unix time from which `ttl_s` counts.
-        increments: The result of encode_increments().
-        skipped: The ranks of the entries that a lenient batch has skipped, such as "0 7".
+        increments: What each entry has added, as text from encode_increments().
+        skipped: The ranks of the entries that were not counted, such as "0 7". A lenient batch
+            (Prefer: handling=lenient) skips its rejected entries instead of failing as a whole.
     """
 
     seq: int
@@ -95,7 +98,7 @@ class Record(NamedTuple):
 
     @property
     def size(self) -> int:
-        """How many keys the record counts as, for --max-idempotency-keys. A batch may be many."""
+        """How many keys this counts as toward --max-idempotency-keys. A big batch is several."""
         return 1 + (len(self.increments) + len(self.skipped)) // CHARACTERS_PER_KEY
 
     @property
@@ -109,7 +112,10 @@ class Record(NamedTuple):
         return set(map(int, self.skipped.split()))
 
     def increments_repeated_by(self, other: "Record") -> list[Increment]:
-        """Return this record's increments that another write with the same key has made too."""
+        """Return this record's increments that `other`, a record with the same key, also made.
+
+        The result is empty if the requests differ, or if one key expired before the other was used.
+        """
         lifetimes_overlap = (
             self.created_at < other.expires_at and other.created_at < self.expires_at
         )
@@ -117,14 +123,14 @@ class Record(NamedTuple):
         if not is_retry:
             return []
 
-        # An entry that either write has skipped was counted at most once.
+        # An entry is a duplicate only if both writes counted it, and either may have skipped it.
         own = decode_increments(self.increments)
         others = decode_increments(other.increments)
         return [increment for rank, increment in own.items() if rank in others]
 
 
 def encode_increments(by_rank: Mapping[int, Increment]) -> str:
-    """Return some increments as text, such as "12,0,41,5,0 30,0,42,1,1" for two of them."""
+    """Encode each increment as "subtotal_start,window,seq,amount,rank", separated by spaces."""
     texts = [
         f"{each.subtotal_start},{each.window},{each.seq},{each.amount},{rank}"
         for rank, each in by_rank.items()
@@ -142,8 +148,9 @@ def decode_increments(encoded: str) -> dict[int, Increment]:
 
 
 def term_for_any_namespace(bare_key_hash: str, request_hash: str) -> str:
-    """Return the index term that finds the records of a request, whatever their namespace is.
+    """Return the index term that finds a request's records, whichever namespace they have.
 
-    The key alone would not do, because thousands of tenants may use the same key.
+    The term includes the request's hash because thousands of tenants may use the same key, and a
+    lookup by the bare key alone would return the records of them all.
     """
     return bare_key_hash + request_hash
