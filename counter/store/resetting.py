@@ -1,7 +1,10 @@
-"""Applying a reset or a deletion.
+"""Applies resets, which set one window of a counter, and deletions, which erase all its windows.
 
-Neither removes a subtotal. Both write *baselines*, which say how much of each subtotal no longer
-counts; crdt/resets.py has a worked example. garbage.py removes the erased subtotals later.
+A count is the sum of *subtotals*, one or more per writer id. Other nodes may be adding to theirs
+concurrently, so a reset cannot simply remove those rows. Instead it writes a *baseline* for each
+subtotal: the amount that this node has seen, which is subtracted from then on. If the baseline is 5
+and a concurrent increment raises the subtotal to 7, then 2 still counts; see crdt/resets.py.
+garbage.py later removes the subtotals that are fully erased.
 
 Both functions need the store's lock. `writer` is the id under which they write their rows, and
 `now` is the Unix time in seconds, which selects the window of an entry that has no time of its own.
@@ -34,11 +37,11 @@ def delete(state: State, writer: str, write: Write, now: float) -> None:
     for entry in write.entries:
         counter = entry.name.counter
 
-        # Deleting a counter that does not exist must still erase its name from the data files. For
-        # example, requests/alice@1h may have expired, and yet remain in unused parts of the files.
-        # A node cleans those parts only after it has seen a counter being deleted (see
-        # disk/erasure.py), so create the counter first. If this node has no room for another row,
-        # the counter is not created, and the name may remain in the files.
+        # A deletion must erase the name from the data files even if the counter no longer exists.
+        # For example, requests/alice@1h may have expired, yet remain in SQLite's unused space. A
+        # node vacuums its file only after it has seen a counter being deleted (disk/erasure.py), so
+        # create an empty counter to delete. If the rows already exceed this node's capacity, that
+        # step is skipped, and the name may remain in the files.
         if not state.index.of(counter) and not capacity.has_too_many_rows(state):
             state.sums.create(writer, counter, entry.window(state.calendar, now), amount=0)
 

@@ -1,10 +1,11 @@
-"""The limit on how many different widths a node's counters may have.
+"""Limits the number of distinct window widths (the 15m in visits@15m) among a node's counters.
 
-Expiry, reports and the check of --max-counters all do some work for each width, and a width leaves
-a cutoff behind even once its counters have expired. So a caller that computes its widths, as in
-job@1001s and job@1002s, would slow down everyone for good.
+Expiry, reports and the check of --max-counters all do some work for each width, and a width's
+cutoff row stays in the table even after its counters have expired. So a caller that generates
+widths, as in job@1001s, job@1002s and so on, would slow the node down permanently.
 
-Usual widths such as 15m are few, and are exempt, so that such a caller cannot block them.
+Only *unusual* widths count toward the limit. Those whose number is in USUAL_SIZES are few and are
+always accepted, so a caller that has exhausted the limit cannot stop others from using 15m or 1d.
 """
 
 from counter.errors import Invalid
@@ -16,9 +17,9 @@ MAX_UNUSUAL_WIDTHS = 50
 
 
 def admit(state: State, name: Name, new_widths: set[Width]) -> None:
-    """Raise Invalid if the store has no room for a name's unusual width. This needs the lock.
+    """Raise Invalid if a name's unusual width would exceed the limit. Needs the store's lock.
 
-    `new_widths` has the widths that earlier entries of the same write add, and gains this one.
+    `new_widths` collects the widths that one write introduces, so that they are counted too.
     """
     if name.suffix in state.index.by_newest_window:
         return  # Some counter already has this width.
@@ -33,6 +34,6 @@ def admit(state: State, name: Name, new_widths: set[Width]) -> None:
 
 
 def _list_unusual(state: State) -> set[Width]:
-    """Return the unusual widths that a store has, or once had."""
+    """Return the unusual widths that have a counter or a cutoff."""
     suffixes = [*state.index.by_newest_window, *state.cutoffs.suffixes()]
     return {suffix.width for suffix in suffixes if suffix.width.size not in USUAL_SIZES}
