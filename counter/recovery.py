@@ -1,11 +1,15 @@
-"""The commands backup, restore and export. They work on files, and never contact a node.
+"""The subcommands backup, restore and export. They work on files, and never contact a node.
 
     counter-server backup backup.db --data counts.db     while the node is running
     counter-server restore backup.db --data counts.db    while the node is stopped
     counter-server export backup.db views/
 
-To restore a cluster, stop all nodes, restore the same backup on each, and start them. No node is
-then ever ready without the counts. disk/backups.py does the copying.
+To restore a cluster, stop all nodes, restore the same backup on each, and start them again. Every
+node then starts with the counts, so none can report ready while it is still empty.
+
+disk/backups.py copies and verifies the files. This module adds the checks around that: a backup
+warns if it may be incomplete, and a restore refuses to proceed if the node would reject the backup,
+or would delete some of its history because of a shorter retention (--keep).
 """
 
 import os
@@ -33,15 +37,16 @@ from counter.node.keep_rules import RuleKeeper
 from counter.process.system import Clock
 from counter.store.store import Store
 
-MAX_AGE_S = 3 * datafile.REFRESH_INTERVAL_S  # Even an idle node saves once in each interval.
-SLOW_STEP_S = 2.0  # A step that takes longer says what it is doing.
+# Even an idle node saves once per interval, so a file older than this is no longer being saved.
+MAX_AGE_S = 3 * datafile.REFRESH_INTERVAL_S
+SLOW_STEP_S = 2.0  # A step that takes longer than this prints a progress message.
 
 
 # Backup
 
 
 def back_up(config: Config, destination: str) -> bool:
-    """Copy --data to a new file or to standard output. Return False if it may lack writes.
+    """Copy --data to a new file or to stdout. Return False if the backup may lack some writes.
 
     Raises:
         DataFileError: --data is unusable, or the destination exists or cannot be written.
@@ -66,10 +71,10 @@ def back_up(config: Config, destination: str) -> bool:
 
 
 def list_warnings(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
-    """Return the signs that a cluster may have writes which a node's data file lacks.
+    """Return the reasons to suspect that a data file lacks some of the cluster's writes.
 
     Args:
-        meta: The file's metadata.
+        meta: The file's metadata, including the node's own warnings, such as about a dead peer.
         is_in_use: Whether a node holds the file's lock.
         now: The Unix time at which the file was copied.
     """
@@ -84,12 +89,13 @@ def list_warnings(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
 
 
 def _print_backup(path: str) -> Meta:
+    """Write a verified copy of the data file to stdout, and return the copy's metadata."""
     with _open_standard_output() as output:
         if output.isatty():
             raise ConfigError(
                 "a terminal would garble the backup; redirect it, and use no -t in Docker"
             )
-        # On Windows, any two pipes look like the same file.
+        # Detect 2>&1, except on Windows, where any two pipes look like the same file.
         if sys.platform != "win32" and os.path.sameopenfile(output.fileno(), sys.stderr.fileno()):
             raise ConfigError("messages would garble the backup; leave out 2>&1")
 
@@ -102,7 +108,7 @@ def _print_backup(path: str) -> Meta:
 
 
 def restore(config: Config, source: str) -> None:
-    """Replace --data with a backup, and keep the old file. A refusal changes no count.
+    """Replace --data with a backup, and preserve the old file. If a check fails, no count changes.
 
     Raises:
         DataFileError: A node is using --data, or the backup is damaged or empty.
@@ -128,7 +134,7 @@ def restore(config: Config, source: str) -> None:
 
 
 def check_restore(config: Config, source: str) -> None:
-    """Raise the errors that restore() would, but allow a node to be running. Change nothing."""
+    """Do a dry run of restore(). It does not lock the data file, so the node may be running."""
     path = _require_data(config)
     _check_paths(source, path)
     with database.explain_errors(path), _check_backup(config, source, path) as (_, description):
@@ -136,7 +142,7 @@ def check_restore(config: Config, source: str) -> None:
 
 
 def _check_paths(source: str, path: str) -> None:
-    """Raise an error if --data cannot be the node's data file."""
+    """Raise an error if --data is unusable, or seems to have been confused with the backup."""
     sidecars.require_file_name(path)
     backups.refuse_root(path)
     if source == backups.STANDARD_STREAM:
@@ -144,7 +150,8 @@ def _check_paths(source: str, path: str) -> None:
     if os.path.realpath(source) == os.path.realpath(path):
         raise ConfigError(f"{path} is both the backup and --data; name the backup first")
 
-    # A node leaves a lock file beside its data file, whereas a backup has none.
+    # A node leaves a lock file beside its data file, whereas a backup has none. If only the source
+    # has one, the arguments are probably swapped, and the restore would replace the backup.
     source_has_lock = sidecars.beside(source, "lock").exists()
     if source_has_lock and os.path.exists(path) and not sidecars.beside(path, "lock").exists():
         raise ConfigError(
@@ -155,7 +162,7 @@ def _check_paths(source: str, path: str) -> None:
 
 @contextmanager
 def _check_backup(config: Config, source: str, path: str) -> Iterator[tuple[Path, str]]:
-    """Yield a copy of a backup that a node with these options accepts, and a description of it."""
+    """Check a temporary copy of a backup against `config`. Yield its path and a description."""
     with _copy(source, beside=path) as (copy, meta):
         datafile.check_options("the backup", meta, config)
         store, rule_keeper = _load(copy, meta, config)
@@ -172,16 +179,18 @@ def _check_backup(config: Config, source: str, path: str) -> Iterator[tuple[Path
 
 
 def _check_rules_of_peers(meta: Meta, store: Store, rule_keeper: RuleKeeper) -> None:
-    """Raise ConfigError if the restored node would keep less than a peer of the backup's node did.
+    """Raise ConfigError if the restored node would keep less history than one of its old peers.
 
-    The longest --keep in a cluster applies, but a restore gives every node the rules of one node.
+    A cluster retains windows according to the longest --keep of any node. But a restore gives every
+    node the rules of the one that was backed up, so windows that only a peer's longer rule had
+    protected would be deleted.
     """
     policy = store.cutoffs.policy
     for theirs in {tuple(member.keep) for member in meta.members if not member.has_left}:
         if shortened := rule_keeper.list_shortened(theirs, policy):
             counter, suffix = shortened[0], suffix_of(shortened[0])
             windows = windows_to_keep(theirs, counter, suffix)
-            # A new rule takes effect only if no rule for this counter has a longer prefix.
+            # Suggest a rule that will take effect. The longest matching prefix wins, so reuse it.
             rules = [rule for rule in map(Rule.parse, policy) if rule.suffix.width == suffix.width]
             prefixes = [rule.prefix for rule in rules if counter.startswith(rule.prefix)]
             prefix = max(prefixes, key=len, default="")
@@ -198,16 +207,16 @@ def _check_rules_of_peers(meta: Meta, store: Store, rule_keeper: RuleKeeper) -> 
 def print_csv(config: Config, source: str, prefix: str) -> None:
     """Print the counters in a backup or a data file, in the format of `counter export`.
 
-    The export has the windows that were kept when the file was saved, however long ago that was.
+    Retention is applied as of the file's last save, so an old backup still shows its old windows.
 
     Raises:
         DataFileError: The file is missing or damaged.
         ConfigError: This machine lacks the file's time zone.
-        Invalid: The prefix has an invalid width, or was meant as the name of the output.
+        Invalid: The prefix has an invalid width, or seems to be meant as the output file's name.
     """
     prefix = criteria.parse_prefix(Query(prefix=prefix))
-    # A node cannot save while its file is being read, and copying is far faster than loading.
-    # The copy goes beside --data if that folder is writable, and otherwise to TMPDIR.
+    # Load from a copy: a node cannot save while its file is being read, and copying is far faster
+    # than loading. The copy goes beside --data if that folder is writable, or else to TMPDIR.
     beside = config.data if config.data and _can_write_beside(config.data) else None
     with _copy(source, beside=beside) as (copy, meta):
         _require_time_zone(meta.time_zone)
@@ -217,7 +226,7 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
     snapshots = store.snapshots.take_together(store.list_counters(prefix), as_of)
     if not snapshots and prefix.lower().endswith(".csv") and os.path.isdir(Path(prefix).parent):
         raise Invalid("no counter has this PREFIX; to write a file, put > before its name")
-    for snapshot in snapshots:  # Like a node, include future windows.
+    for snapshot in snapshots:  # Include future windows, as an export from a running node does.
         snapshot.windows = range(snapshot.windows.start, MAX_TIME)
     has_estimates = any(snapshot.suffix.kind.has_estimates for snapshot in snapshots)
     texts = export.format_rows(snapshots, store.calendar, has_exact_column=has_estimates)
@@ -241,7 +250,7 @@ def _require_time_zone(zone: str) -> None:
 
 @contextmanager
 def _copy(source: str, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
-    """Like backups.scratch_copy(), but say so if it takes long, and give advice for a backup."""
+    """Wrap backups.scratch_copy() with a progress message, and with advice for a damaged backup."""
     with ExitStack() as stack:
         name = "standard input" if source == backups.STANDARD_STREAM else source
         try:
@@ -254,7 +263,7 @@ def _copy(source: str, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
 
 
 def _load(copy: Path, meta: Meta, config: Config) -> tuple[Store, RuleKeeper]:
-    """Load a file's counts and --keep rules, as a node with these options would."""
+    """Load a file's counts and --keep rules into memory, as a node with these options would."""
     node_id = new_id()
     store = Store(config, node_id, new_salt=new_id)
     with _step("loading the counts, which takes as long as the start of a node"):
@@ -267,7 +276,7 @@ def _load(copy: Path, meta: Meta, config: Config) -> tuple[Store, RuleKeeper]:
 
 @contextmanager
 def _step(activity: str) -> Iterator[None]:
-    """Say what the block is doing, if it takes longer than SLOW_STEP_S."""
+    """Print `activity` as a progress message if the `with` block takes over SLOW_STEP_S."""
     timer = threading.Timer(SLOW_STEP_S, _say, [f"{activity} ..."])
     timer.name = "slow-step"
     timer.start()
@@ -290,7 +299,7 @@ def _require_data(config: Config) -> str:
 
 
 def _open_standard_output() -> BinaryIO:
-    """Return standard output with a buffer, without which a full disk could go unnoticed."""
+    """Open stdout with a buffer. An unbuffered write to a full disk could be silently cut short."""
     if sys.stdout is None:
         raise ConfigError("standard output is closed")
     return open(sys.stdout.fileno(), "wb", closefd=False)
