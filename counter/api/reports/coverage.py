@@ -1,8 +1,7 @@
 """Makes a report fail if part of its period has expired, instead of returning too low a number.
 
 A *report* (GET /sum or GET /counts) reads all the counters that match a prefix or a pattern, often
-over a *period* such as the last 90 days. A counter has one count per time *window*, and the suffix
-of its name gives the width: 1d in views/a@1d.
+over a *period* such as the last 90 days.
 
 Suppose that views/a@1d keeps 400 days, whereas views/b@1d kept only 30 and has expired altogether.
 A sum of views/ over 90 days would silently omit views/b. So the period must pass two checks:

@@ -1,4 +1,12 @@
-"""Which counters a report asks for, by ?prefix or ?match, by ?window and by period."""
+"""Parses the query parameters that select the counters of a report (GET /counts or GET /sum).
+
+A counter must meet every condition in the query, and the caller must be allowed to read it:
+
+    prefix=views/       The name starts with views/.
+    match=tokens/*/gpt  The name matches this pattern, instead of a prefix; see groups.py.
+    window=1d           The name ends in @1d. window=none selects the names without a suffix.
+    last=7              The counter is windowed. Any other period implies that too; see periods.py.
+"""
 
 import re
 from dataclasses import dataclass
@@ -14,15 +22,19 @@ from counter.model.windows import Calendar
 
 @dataclass(frozen=True, kw_only=True)
 class Criteria:
-    """The conditions that a counter has to meet to be in a report.
+    """The conditions that a counter's name must meet for the counter to be in a report.
+
+    Only names are tested here. A listing learns the values later, in _totals() in listings.py, so a
+    filter on values belongs there.
 
     Attributes:
         prefix: The text of ?prefix, or of ?match up to its first *. It may be empty.
-        readable_prefixes: The parts of the prefix that the caller may read. Never empty.
+        readable_prefixes: `prefix`, narrowed to what the caller may read. For a token that may read
+            only views/acme/, the prefix views/ becomes ("views/acme/",). Never empty.
         pattern: The regex for ?match.
         suffix: The suffix in ?window.
-        period: The period, which only counters with windows can have.
-        group_of: With ?by, the function that names a counter's group.
+        period: The period to report on. If there is one, counters without windows do not match.
+        group_of: With ?by, the function that maps a counter's name to its group's name.
     """
 
     prefix: str
@@ -33,7 +45,7 @@ class Criteria:
     group_of: groups.GroupOf | None
 
     def matches(self, counter: str, suffix: Suffix) -> bool:
-        """Return whether a counter under one of the prefixes meets the other conditions."""
+        """Return whether a counter matches, given that it is under one of `readable_prefixes`."""
         if self.suffix and self.suffix != suffix:
             return False
         if self.period and suffix.width is PLAIN:
@@ -70,7 +82,7 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
 
 
 def parse_prefix(query: Query) -> str:
-    """Return the prefix of the names to report, spelled canonically: views@24h is views@1d."""
+    """Return the prefix in ?prefix or ?match, in its stored form: views@24h becomes views@1d."""
     if "prefix" in query and "match" in query:
         raise Invalid("give either prefix or match")
     if "match" in query:

@@ -1,10 +1,13 @@
-"""Reports as CSV (RFC 4180), with one row for each window of each counter.
+"""GET /counts?format=csv: exports counters as CSV (RFC 4180), with a row for each written window.
 
     name,start,count
     orders,,17
     views/home@1d,2026-12-24T00:00:00Z,5
 
-If any count could be an estimate, a fourth column says whether each count is exact.
+Large unique counts are estimates, so an export with unique counters has a fourth column, `exact`.
+
+An export can be large, so it is streamed. If an error occurs after the 200 has been sent, the node
+aborts the connection, and the client can tell from the missing last chunk that rows are missing.
 """
 
 import logging
@@ -24,7 +27,8 @@ log = logging.getLogger("counter.router")
 CONTENT_TYPE = "text/csv; charset=utf-8"
 MIN_CHUNK_BYTES = 32 * 1024
 
-# The positions at which a spreadsheet could find a formula such as =6*7, and run it.
+# Guards against CSV injection: a spreadsheet would run a counter name such as =6*7 as a formula.
+# This matches each position at which _escape_name() has to insert an apostrophe.
 BEFORE_FORMULA = re.compile(
     r"""
     (?<![^,;])  # At the start, or after a separator. Some programs split cells even within quotes.
@@ -38,7 +42,7 @@ BEFORE_FORMULA = re.compile(
 
 
 class StartLabels(dict[int, str]):
-    """The cell `start` for each window of one width, which is formatted when it is first needed."""
+    """A cache of the `start` column for one width: maps a window's number to its formatted time."""
 
     def __init__(self, calendar: Calendar, width: Width) -> None:
         self._calendar = calendar
@@ -50,13 +54,13 @@ class StartLabels(dict[int, str]):
 
 
 def csv_response(texts: Iterator[str], http_version: str) -> Response:
-    """Return a response that sends the texts as they come, if the client's HTTP allows that."""
+    """Return a response that streams `texts` over HTTP/1.1, or buffers them first for HTTP/1.0."""
     chunks = _encode_in_chunks(texts)
     if http_version == "1.1":
         return Response(_cut_off_if_rejected(chunks), content_type=CONTENT_TYPE)
 
-    # nginx uses HTTP/1.0 by default, in which only a Content-Length shows that a body is complete.
-    # The whole body therefore has to wait in memory, where compression makes it far smaller.
+    # HTTP/1.0, which nginx uses by default, has no chunks, so only Content-Length lets the client
+    # detect truncation. To learn the length, build the whole body first, compressed to save memory.
     compressed = []
     length = 0
     for chunk in chunks:
@@ -93,9 +97,9 @@ def _format_counter(snapshot: Snapshot, starts: StartLabels, has_exact_column: b
 
 
 def _quote(name: str) -> str:
-    """Quote a name if it needs that. No other cell does, and no name has a line break.
+    """Quote a counter's name if it contains a comma or a quote. Names cannot contain line breaks.
 
-    Passing the rows through csv.writer instead would make an export three times as slow.
+    No other column needs quoting, and csv.writer would make an export three times as slow.
     """
     if "," in name or '"' in name:
         return '"' + name.replace('"', '""') + '"'
@@ -108,7 +112,7 @@ def _escape_name(counter: str) -> str:
 
 
 def _cut_off_if_rejected(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the chunks. The status has been sent, so only a truncated body can signal an error."""
+    """Yield the chunks. On an error, abort the connection, since the 200 has already been sent."""
     try:
         yield from chunks
     except Rejected as rejected:

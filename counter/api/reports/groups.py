@@ -1,10 +1,14 @@
-"""Matching and grouping counters by the segments of their names, which slashes separate.
+"""?match and ?by: wildcard patterns for counter names, and the equivalent of SQL's GROUP BY.
 
-    match=tokens/*/gpt         selects tokens/acme/gpt@1mo and tokens/zeta/gpt@1mo
-    match=tokens/*/*&by=3      adds these two counters up as the group tokens/*/gpt@1mo
+Slashes divide a name into *segments*, numbered from 1. Given the counters tokens/acme/gpt@1mo and
+tokens/zeta/gpt@1mo:
 
-A group's name is a pattern that matches its counters. The name includes the suffix, so counters of
-different suffixes never share a group. Names with too few segments for `by` form their own group.
+    match=tokens/*/gpt         selects both counters
+    match=tokens/*/*&by=3      groups by the third segment, and so sums both as tokens/*/gpt@1mo
+
+A group is named by a pattern that matches its counters. That name includes the suffix, so daily and
+monthly counters are never added together. Names with too few segments for ?by are grouped
+separately from the longer names.
 """
 
 import re
@@ -16,14 +20,14 @@ from counter.model.names import parse_name
 POSITIONS = re.compile("[1-9][0-9]?(,[1-9][0-9]?){0,9}")  # up to ten numbers from 1 to 99
 STAR_WITHIN_SEGMENT = re.compile(r"\*[^/]")
 
-GroupOf = Callable[[str], str]  # Takes the name of a counter, and returns that of its group.
+GroupOf = Callable[[str], str]  # Maps a counter's name to its group's name.
 
 
 def compile_pattern(text: str) -> re.Pattern[str]:
     """Compile the value of ?match to a regex for canonical names. Raises Invalid.
 
-    A * stands for the rest of a segment, and a final * for the rest of the name. A pattern without
-    a suffix matches counters of every suffix.
+    A * matches the rest of one segment, except that a final * also matches any further segments. A
+    pattern without a suffix, such as views/*, matches counters with any suffix or none.
     """
     base, at_sign, suffix = parse_name(text).counter.partition("@")
     if STAR_WITHIN_SEGMENT.search(base):  # This rule also keeps the regex from backtracking.
@@ -38,13 +42,13 @@ def compile_pattern(text: str) -> re.Pattern[str]:
 
 
 def parse_grouping(pattern: str, by: str) -> GroupOf:
-    """Return the function that names a counter's group.
+    """Parse ?by, and return a function that maps a counter's name to its group's name.
 
     For the pattern tokens/*/* and by=3, it turns tokens/acme/gpt@1mo into tokens/*/gpt@1mo.
 
     Args:
-        pattern: A pattern that all of the counters match.
-        by: The positions of the segments that the counters of a group share, such as "2,3".
+        pattern: The value of ?match, or else ?prefix followed by a *.
+        by: The positions of the segments to group by, such as "2,3".
 
     Raises:
         Invalid: `by` is malformed.
@@ -63,6 +67,7 @@ def parse_grouping(pattern: str, by: str) -> GroupOf:
         base, at_sign, suffix = counter.partition("@")
         segments = base.split("/")
 
+        # Start from the pattern, and fill in the counter's own segments at the positions in `by`.
         name = template[: len(segments)]
         for index in indexes:
             if index < len(name):
@@ -77,6 +82,6 @@ def parse_grouping(pattern: str, by: str) -> GroupOf:
 
 
 def group_by_suffix(counter: str) -> str:
-    """Return the name of the group of all counters with the same suffix, such as *@1mo."""
+    """Map a name such as orders@1mo to the group *@1mo. GET /sum adds up its matches this way."""
     _, at_sign, suffix = counter.partition("@")
     return f"*{at_sign}{suffix}"

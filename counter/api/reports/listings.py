@@ -1,11 +1,13 @@
-"""The handlers that read many counters at once: listings, rankings and sums.
+"""The handlers for *reports*, which read many counters at once: listings, rankings and sums.
 
     GET /counts?prefix=views/                       a page of counters, in name order
     GET /counts?prefix=views/&order=value&last=7    the counters with the largest totals
     GET /counts?prefix=views/&format=csv            every window of every counter; see export.py
     GET /sum?prefix=views/&last=7                   the sum of the counters, window by window
 
-selection.py provides the counters one by one, so that a report never holds all of them.
+A report may match every counter on the node, so it does not copy them all at once. A Selection
+(selection.py) yields a Snapshot of each counter in turn, and the handler keeps only what it needs,
+such as the largest totals so far.
 """
 
 import heapq
@@ -37,7 +39,8 @@ def list_counts(node: Node, request: Request) -> Response:
     query = request.query
     if "name" in query:
         return named_counts.read(node, request)
-    if request.grant.is_anonymous:  # Strangers may read names that they know, but not list them.
+    # A caller without a token may be allowed to read counters by name, but never to discover names.
+    if request.grant.is_anonymous:
         raise request.grant.denial("list counters")
 
     if query.choice("format", "json", "csv") == "csv":
@@ -66,12 +69,13 @@ def sum_counts(node: Node, request: Request) -> Response:
 
 
 def _list_by_name(node: Node, request: Request, limit: int) -> Response:
+    """Return one page of a listing. The client passes its `next` as ?start to get the next page."""
     start = request.query.get("start", "")
     is_group_name = "by" in request.query
     if "@" in start and not is_group_name:
         start = parse_name(start).counter  # Counters are sorted by their canonical names.
 
-    # One counter beyond the limit shows where the next page starts.
+    # Read one counter more than the limit. If it exists, its name is where the next page starts.
     selection = Selection(node, request)
     page = dict(islice(_totals(selection.read(start, limit + 1), selection), limit + 1))
     next_name = None
@@ -101,9 +105,9 @@ def _export_csv(node: Node, request: Request) -> Response:
 
 
 def _totals(snapshots: Iterable[Snapshot], selection: Selection) -> Iterator[tuple[str, int]]:
-    """Yield each counter's name with its total over the period, or else its current count.
+    """Yield (name, total over the period) for each counter, or (name, current count) without one.
 
-    A counter that was not written during the period is left out.
+    If the report has a period, counters with no writes in that period are left out.
     """
     for snapshot in snapshots:
         total = snapshot.total(snapshot.windows)

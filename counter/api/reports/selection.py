@@ -1,13 +1,15 @@
-"""Reading the counters of a report, one *page* of up to 1,000 names at a time.
+"""Reads the counters of a report (GET /counts or GET /sum) without blocking writes for long.
 
-For each page, a report
+Copying all the matches at once would hold the store's lock for too long, and take too much memory.
+So, much like SCAN in Redis, a report walks the sorted names in *pages* of up to 1,000. These are
+internal, and unrelated to the pages that a client requests with ?limit. For each page, the report
 
     1. takes the store's lock, and copies the counters that match its criteria (criteria.py),
-    2. checks that none of them has lost a window of the period (coverage.py),
-    3. adds them to its result without the lock, so that writes can go ahead.
+    2. releases the lock, and checks that no window of the period has expired (coverage.py),
+    3. adds the copies to its result, while writes proceed.
 
-A report thus holds one page, its result, and at most the names of its other matches. Each page is
-copied atomically, so only a report of several pages can show part of a batch.
+Each page is copied atomically, but writes can land between pages. A report of several pages may
+therefore include only part of a batch write.
 """
 
 import time
@@ -30,23 +32,25 @@ from counter.store.snapshots import Snapshot, View
 from counter.store.state import YIELD_S
 
 COUNTERS_PER_PAGE = 1000  # docs/guarantees.md promises an atomic report up to this many.
-# A larger export is not atomic anyway, and a caller that stops reading leaves its page in memory.
+# An export that exceeds one page is not atomic anyway, so it uses smaller pages. That reduces the
+# memory held for a client that stops reading.
 COUNTERS_PER_EXPORT_PAGE = 250
-# A sum or a group is copied in parts of this many counters. A report can pause only between parts.
+# Sums and groups are copied in *parts*: snapshots that each combine up to this many counters. Small
+# parts let a report yield to writes often, since it can pause only between snapshots.
 COUNTERS_PER_PART = 50
 
 BY_NAME = attrgetter("counter")
 
 
 class Selection:
-    """The counters that a request asks for. Use it for one report. Each step may raise Rejected.
+    """Yields snapshots of the counters that one report matches. Any method may raise Rejected.
 
-    Each snapshot has the windows of the period. Without a period, a snapshot has the current
-    window, or in an export every window that is kept.
+    A snapshot covers the report's period. Without a period, it covers the current window or, in a
+    CSV export, every window that has not expired.
 
     Attributes:
         criteria: The conditions in the query, including the period.
-        completeness: The response fields that say how many nodes the report covers.
+        completeness: The response fields `nodes` or `joining`, from freshness.wait().
         coverage: Checks the matches read so far. An export records every match up front.
     """
 
@@ -61,8 +65,9 @@ class Selection:
         self._now = node.clock.time()
         self.coverage = Coverage(node, self.criteria, self._now)
 
-        # Some reports go through the names first: an export has to find any error before it sends
-        # its status, ?last=all needs the windows that all matches keep, and ?by sorts by group.
+        # Three kinds of report scan the names before copying anything. An export should find errors
+        # before it sends its 200. ?last=all depends on the shortest retention of any match. And ?by
+        # needs the names sorted by group.
         self._matches_by_group: list[str] = []  # only for ?by with more than a page of matches
         if is_export or request.query.get("last") == "all" or self.criteria.group_of:
             matches = list(self._list_matches())
@@ -73,9 +78,11 @@ class Selection:
                 self._matches_by_group = sorted(matches, key=self.criteria.group_of)
 
     def read(self, start: str = "", limit: int | None = None) -> Iterator[Snapshot]:
-        """Return a snapshot of each counter from `start` on in name order, or of each group.
+        """Return a snapshot of each counter (with ?by, each group), in name order from `start` on.
 
-        `limit` ends the reading after that many counters that are not idle. Groups ignore it.
+        `limit` stops the scan after that many counters, skipping those with no writes in the
+        period. It is ignored for groups. Pass `limit` only if you keep every snapshot: any that you
+        filter out afterwards still count toward it, so the listing would end too early.
         """
         if self.criteria.group_of:
             return self._read_groups(self.criteria.group_of, start)
@@ -89,12 +96,12 @@ class Selection:
             whole = part if whole is None else whole.add(part)
         return whole
 
-    # Going through the names
+    # Scanning the names
 
     def _read_by_name(
         self, *, start: str = "", limit: int | None = None, group_of: GroupOf | None = None
     ) -> Iterator[Snapshot]:
-        """Yield a snapshot of each match, or with `group_of` snapshots of parts of their groups."""
+        """Yield a snapshot of each match or, with `group_of`, of each part of a group."""
         page_start = start
         while True:
             with self._store.snapshots.view() as view:
@@ -106,9 +113,9 @@ class Selection:
                 next_name = next(names, None)
 
             if next_name is None and start and not self.coverage.suffixes:
-                # Nothing matches from `start` on. Record an earlier match, to learn the width.
+                # Nothing matches from `start` on, so learn the window width from an earlier match.
                 next(self._list_matches(), None)
-            # The check needs the width, so it waits for the first match or else for the last page.
+            # Checking the period needs that width, so defer it until a match or the last page.
             if self.coverage.suffixes or next_name is None:
                 self._check_page()
             yield from self._store.snapshots.pace(page)
@@ -121,7 +128,7 @@ class Selection:
             self._pause_or_abort()
 
     def _list_matches(self) -> Iterator[str]:
-        """Record and yield the name of each match, without copying any counter."""
+        """Yield the name of each match and record it in `coverage`, without copying any counts."""
         start = ""
         while True:
             with self._store.snapshots.view() as view:
@@ -142,21 +149,21 @@ class Selection:
                 yield counter
 
     def _check_page(self) -> None:
-        # The clock check fails if the window of the report's start time has expired. An export may
-        # outlast a window such as "@1s", so it checks the clock only before its first page.
+        # check() fails if the window in which the report began has expired. With short windows such
+        # as @1s, that can happen during a slow export, so exports check the clock only up front.
         if self._is_export:
             self.coverage.check_period()
         else:
             self.coverage.check()
 
     def _pause_or_abort(self) -> None:
-        """Pause between two pages, or raise Rejected if the report should not go on."""
+        """Let writes run between pages. Raises Rejected if the caller is gone or may not go on."""
         if self._request.http.has_disconnected():
             raise Invalid("the caller has closed its side of the connection")
         long_requests.admit(self._node, self._request.http, self._request.grant)
         time.sleep(YIELD_S)  # Locks are not fair, so a waiting write needs time to get in.
 
-        # A caller that reads an export slowly may lose its token in the meantime.
+        # Authenticate again, because the access token may have been revoked during a slow export.
         grant = self._node.tokens.authenticate(self._request.http.headers.get("authorization"))
         if not all(prefix.startswith(grant.read) for prefix in self.criteria.readable_prefixes):
             raise grant.denial("read all of this report any more")
@@ -205,14 +212,15 @@ class Selection:
         if self._matches_by_group:
             parts = self._read_group_parts(group_of, start)
         else:
-            # List the names again under the lock, so that a batch that has just created a counter
-            # is included whole.
+            # The matches fit in one page. List them again while copying, because a batch write may
+            # have created a counter since __init__(), and the old list would show only part of it.
             parts = iter(sorted(self._read_by_name(group_of=group_of), key=BY_NAME))
 
         for name, parts_of_group in groupby(parts, key=BY_NAME):
             group = reduce(Snapshot.add, parts_of_group)
             if self._is_export and not self.criteria.period:
-                # Drop the windows to which a fully expired counter may have contributed.
+                # A counter of this group may have expired completely. The sums before the cutoff
+                # would then be too low, so leave those windows out.
                 prefix, _, _ = name.partition("*")
                 group.drop_before(self._store.cutoffs.first_intact(prefix, group.suffix))
             if group.counter_count > 0 and name >= start:
