@@ -80,7 +80,7 @@ class Baseline(NamedTuple):
 
 
 class Undo(NamedTuple):
-    """The key of a list of increments to subtract from `subtotal`. `seq` is that of the first."""
+    """The key of a list of increments to subtract from `subtotal`. `seq` identifies the first."""
 
     subtotal: Subtotal
     seq: int

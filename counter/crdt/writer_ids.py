@@ -12,7 +12,7 @@ ids on. A replicated Owner row says which node may use an id:
 A node that has been given no id, for example after a crash, generates a new one. A standalone node
 has no peer to hand its id to, and saves it beside its data file instead; see disk/sidecars.py.
 
-An Owner row refers to the owner by its *node id*, which is a different id and is never reused. So a
+An Owner row names the owner by its *node id*, which unlike a writer id is new at every start. So a
 node that loads an old or copied data file cannot mistake itself for the owner of a writer id in it.
 """
 
@@ -36,7 +36,7 @@ class WriterIds:
         self._owner_by_writer: dict[str, str | None] = {}
 
     def peek(self) -> str | None:
-        """Return the id that the next write would use, or None if it would make one up."""
+        """Return the id that the next write would use, or None if it would generate one."""
         return self.current or next(iter(self.unused), None)
 
     def get_or_create(self) -> str:

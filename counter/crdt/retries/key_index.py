@@ -55,7 +55,7 @@ class KeyIndex:
     def find(self, term: str, writers: Collection[str]) -> set[tuple[int, str]]:
         """Return (sequence number, writer) for each record that may have `term`.
 
-        An entry stores only a hash of its writer id, so `writers` must list the ids to match it to.
+        An entry stores only a hash of its writer id, so pass all the possible ids as `writers`.
         """
         bucket_number, fingerprint = _locate(term)
         bucket = self._buckets.get(bucket_number, b"")

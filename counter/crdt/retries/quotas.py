@@ -1,9 +1,9 @@
 """Quotas that divide --max-idempotency-keys, so that one caller cannot lock the others out.
 
 A node that is full rejects requests with new keys. So keys are grouped into *quotas*: one for each
-tenant (a caller that may write only under certain prefixes), one for keys with a long TTL, and one
-for public writes. api/idempotency.py assigns them. A quota may fill half of the space that all
-other keys leave free. With a capacity of 100:
+tenant (a caller that may write only under certain prefixes), a public one for untrusted callers,
+and one for other keys with a long TTL. The remaining keys have no quota; see api/idempotency.py.
+A quota may fill half of the space that all other keys leave free. With a capacity of 100:
 
     1. Tenant A can store 50 keys, which leaves 50 free.
     2. Tenant B can then store 25 keys, which leaves 25 free.
@@ -35,7 +35,8 @@ def is_full(log: KeyLog, capacity: int, quota: str) -> bool:
 def usage_ratio(log: KeyLog, capacity: int) -> float:
     """Return how close the node is to rejecting some caller's keys. Rejections begin at 1.
 
-    The largest quota fills first. The public quota is ignored, because it never causes a rejection.
+    The largest quota fills first. The public quota is not a candidate, because when it is full, its
+    writes are counted without a record instead of being rejected.
     """
     limited = log.size_by_quota.keys() - {NO_QUOTA, PUBLIC_QUOTA}
     largest = max((log.size_by_quota[quota] for quota in limited), default=0)

@@ -7,9 +7,9 @@ then stores and replicates this record:
     request_hash   a hash of "add 5 to orders"
     increments     write 41 added 5 to window 0 of the subtotal that A began with write 12
 
-A later request with the same two hashes is a retry. If only `key_hash` matches, the client has
-reused the key for a different request. `increments` is needed to undo the write, if another node
-turns out to have counted the same request; see deduplicator.py.
+Until the record expires, a request with the same two hashes is a retry. If only `key_hash` matches,
+the client has reused the key for a different request. `increments` is needed to undo the write, if
+another node turns out to have counted the same request; see deduplicator.py.
 
 A record contains no counter names, so the name of a deleted counter does not linger in it.
 """
@@ -150,7 +150,7 @@ def decode_increments(encoded: str) -> dict[int, Increment]:
 def term_for_any_namespace(bare_key_hash: str, request_hash: str) -> str:
     """Return the index term that finds a request's records, whichever namespace they have.
 
-    The term includes the request's hash because thousands of tenants may use the same key, and a
-    lookup by the bare key alone would return the records of them all.
+    The term includes the request's hash because thousands of tenants may use the same key, and the
+    bare key alone would match all of their records.
     """
     return bare_key_hash + request_hash
