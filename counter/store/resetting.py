@@ -39,7 +39,7 @@ def delete(state: State, writer: str, write: Write, now: float) -> None:
 
         # A deletion must erase the name from the data files even if the counter no longer exists.
         # For example, requests/alice@1h may have expired, yet remain in SQLite's unused space. A
-        # node vacuums its file only after it has seen a counter being deleted (disk/erasure.py), so
+        # node vacuums its file only if it sees signs of a deleted counter (see disk/erasure.py), so
         # create an empty counter to delete. If the rows already exceed this node's capacity, that
         # step is skipped, and the name may remain in the files.
         if not state.index.of(counter) and not capacity.has_too_many_rows(state):

@@ -4,8 +4,8 @@ Expiry, reports and the check of --max-counters all do some work for each width,
 cutoff row stays in the table even after its counters have expired. So a caller that generates
 widths, as in job@1001s, job@1002s and so on, would slow the node down permanently.
 
-Only *unusual* widths count toward the limit. Those whose number is in USUAL_SIZES are few and are
-always accepted, so a caller that has exhausted the limit cannot stop others from using 15m or 1d.
+A width is *usual* if its size (the 15 in 15m) is in USUAL_SIZES. Usual widths are few and do not
+count toward the limit, so a caller that has exhausted it cannot stop others from using 15m or 1d.
 """
 
 from counter.errors import Invalid
