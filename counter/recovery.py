@@ -37,7 +37,7 @@ from counter.node.keep_rules import RuleKeeper
 from counter.process.system import Clock
 from counter.store.store import Store
 
-# Even an idle node saves once per interval, so a file older than this is no longer being saved.
+# Even an idle node saves once per interval, so an older file suggests that saving has stopped.
 MAX_AGE_S = 3 * datafile.REFRESH_INTERVAL_S
 SLOW_STEP_S = 2.0  # A step that takes longer than this prints a progress message.
 
@@ -108,7 +108,7 @@ def _print_backup(path: str) -> Meta:
 
 
 def restore(config: Config, source: str) -> None:
-    """Replace --data with a backup, and preserve the old file. If a check fails, no count changes.
+    """Replace --data with a backup, and keep the old file. A failed check leaves counts intact.
 
     Raises:
         DataFileError: A node is using --data, or the backup is damaged or empty.
