@@ -21,7 +21,7 @@ class Tuning:
     def start_threads(self, node: Node) -> None:
         """Start the threads that look after the process.
 
-        watchdog    exits if the process has run out of memory for new threads
+        watchdog    exits the process if starting a thread hangs for lack of memory
         gc-freeze   resumes Python's garbage collector once the counts are loaded
         affinity    pins a busy process to one core, which makes handing over the GIL cheaper
         """
@@ -34,7 +34,7 @@ class Tuning:
 def tune_process(config: Config) -> Tuning:
     """Configure the interpreter. This may fork, so call it before any thread is started.
 
-    It pauses Python's garbage collector, which would otherwise rescan the counts again and again
+    It pauses CPython's garbage collector, which would otherwise rescan the counts again and again
     while they load. The caller must call start_threads() on the result, or it stays paused.
     """
     system.tune_interpreter()
