@@ -94,7 +94,8 @@ class Coverage:
         if any(suffix.width is not PLAIN for suffix in self._min_retention):
             readiness.require_clock(self._node)
 
-        # If even the current window is before a cutoff, a clock must have been set back.
+        # The window in which the report began can be before a cutoff: a clock may have been set
+        # back, or the window may have expired during the report.
         criteria = self._criteria
         for suffix in [criteria.suffix] if criteria.suffix else self._cutoffs.suffixes():
             first_intact = self._cutoffs.first_intact(criteria.prefix, suffix)

@@ -6,8 +6,8 @@
 
 Large unique counts are estimates, so an export with unique counters has a fourth column, `exact`.
 
-An export can be large, so it is streamed. If an error occurs after the 200 has been sent, the node
-aborts the connection, and the client can tell from the missing last chunk that rows are missing.
+An export can be large, so over HTTP/1.1 it is streamed. If an error occurs after the 200 has been
+sent, the node aborts the connection without the last chunk, so the client knows rows are missing.
 """
 
 import logging

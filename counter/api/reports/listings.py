@@ -39,7 +39,7 @@ def list_counts(node: Node, request: Request) -> Response:
     query = request.query
     if "name" in query:
         return named_counts.read(node, request)
-    # A caller without a token may be allowed to read counters by name, but never to discover names.
+    # --token-file can let a caller without a token read counters by name, but not list them.
     if request.grant.is_anonymous:
         raise request.grant.denial("list counters")
 
@@ -105,9 +105,10 @@ def _export_csv(node: Node, request: Request) -> Response:
 
 
 def _totals(snapshots: Iterable[Snapshot], selection: Selection) -> Iterator[tuple[str, int]]:
-    """Yield (name, total over the period) for each counter, or (name, current count) without one.
+    """Yield each counter's name and current count.
 
-    If the report has a period, counters with no writes in that period are left out.
+    If the report has a period, yield the period's total instead, and skip the counters that have no
+    writes in the period.
     """
     for snapshot in snapshots:
         total = snapshot.total(snapshot.windows)

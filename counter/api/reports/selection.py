@@ -157,7 +157,7 @@ class Selection:
             self.coverage.check()
 
     def _pause_or_abort(self) -> None:
-        """Let writes run between pages. Raises Rejected if the caller is gone or may not go on."""
+        """Let writes run between pages. Raises Rejected if the report has to be aborted."""
         if self._request.http.has_disconnected():
             raise Invalid("the caller has closed its side of the connection")
         long_requests.admit(self._node, self._request.http, self._request.grant)
@@ -213,7 +213,7 @@ class Selection:
             parts = self._read_group_parts(group_of, start)
         else:
             # The matches fit in one page. List them again while copying, because a batch write may
-            # have created a counter since __init__(), and the old list would show only part of it.
+            # have created a counter since __init__(), and the old list would omit that counter.
             parts = iter(sorted(self._read_by_name(group_of=group_of), key=BY_NAME))
 
         for name, parts_of_group in groupby(parts, key=BY_NAME):
