@@ -1,7 +1,10 @@
-"""Checks that the listed nodes have discovered each other.
+"""Checks that the nodes in the client's list of servers form a single cluster.
 
-A node that was started without --peers takes itself for the whole cluster, so even its fresh reads
-lack what the other nodes have counted. Only a client that lists all of the nodes can notice that.
+Suppose that box1 and box2 were both started without --peers. Each believes that it is the whole
+cluster. A fresh read, which should include the counts of all nodes, then succeeds at box1 without
+those of box2. Neither node can detect the mistake, but a client that lists both of them can.
+
+`Counters` runs this check before reads with `fresh=True`, exports, and its first strict write.
 """
 
 import contextlib
@@ -15,36 +18,43 @@ from .messages import Request
 from .node import Node
 
 POLL_INTERVAL_S = 0.25
-SHARE_OF_DEADLINE = 0.25
+SHARE_OF_DEADLINE = 0.25  # The fraction of a call's deadline that is budgeted for this check.
 MAX_WAIT_S = 2.0  # The peers of a node that has just restarted find it within about a second.
 
 View = Mapping[str, Any]  # A node's view of the cluster, which is its response to GET /peers.
 
 
 def require_one_cluster(nodes: list[Node], deadline: float) -> None:
-    """Raise `Refused` if two nodes do not know each other. `deadline` is that of the whole call."""
+    """Raise `Refused` if two of the nodes still do not know each other after a short wait.
+
+    `deadline` is the number of seconds allowed for the whole call, of which this check is one step.
+    """
     budget = SHARE_OF_DEADLINE * deadline
     gives_up_at = time.monotonic() + min(budget, MAX_WAIT_S)
-    while strangers := _find_strangers(nodes, probe_timeout=budget / len(nodes)):
+    while urls := _find_disconnected_pair(nodes, probe_timeout=budget / len(nodes)):
         if time.monotonic() + POLL_INTERVAL_S > gives_up_at:
             raise Refused(
-                f"{' and '.join(strangers)} have not discovered each other, so each has only part"
+                f"{' and '.join(urls)} have not discovered each other, so each has only part"
                 " of the counts; check --peers on both"
             )
-        time.sleep(POLL_INTERVAL_S)  # Nodes send no event when they discover a peer.
+        time.sleep(POLL_INTERVAL_S)  # Poll, since nodes send no event when they discover a peer.
 
 
 def knows(view: View, other: View) -> bool:
-    """Return whether a node lists another as its peer. Two URLs may also lead to the same node."""
+    """Return whether `view` lists the node behind `other`, either as a peer or as itself.
+
+    A node finds itself in `other` if two of the client's URLs lead to that same node.
+    """
     known_ids = [node["id"] for node in (view["self"], *view["peers"])]
     return other["self"]["id"] in known_ids
 
 
-def _find_strangers(nodes: list[Node], probe_timeout: float) -> tuple[str, str] | None:
+def _find_disconnected_pair(nodes: list[Node], probe_timeout: float) -> tuple[str, str] | None:
     """Return the URLs of two nodes of which neither knows the other, or None."""
     views = {}
     for node in nodes:
-        # A node that is down may have been retired, so it must not hold up every invoice.
+        # Skip a node that fails to respond. It may have been retired but left in the client's list,
+        # and must not block every fresh read.
         with contextlib.suppress(CounterError):
             views[node.url] = node.send(Request("GET", "/peers"), probe_timeout).fields
 
