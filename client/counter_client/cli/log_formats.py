@@ -1,4 +1,10 @@
-"""Reads access logs in Common or Combined Log Format, or in Caddy's JSON format."""
+"""Reads web server access logs for `counter import-log`, and parses each line into a `LogEntry`.
+
+The format is detected line by line. A line that starts with "{" is parsed as Caddy's JSON, and any
+other as the Common or Combined Log Format of nginx and Apache, such as:
+
+    192.0.2.7 - - [31/Dec/2026:23:59:00 -0800] "GET /about HTTP/1.1" 200 512 "REFERRER" "AGENT"
+"""
 
 import contextlib
 import gzip
@@ -17,8 +23,8 @@ from .output import NOTHING_IMPORTED, ExitStatus, fail
 
 PROGRESS_STEP_BYTES = 256 * 1024
 
-# A line in Combined Log Format, or in Common Log Format, which lacks the last two fields.
-# In a log that several sites share, the line begins with "blog.example:443" or "blog.example".
+# LOG_LINE matches Combined Log Format, and Common Log Format, which lacks the referrer and user
+# agent. If several sites share a log, lines begin with a virtual host such as "blog.example:443".
 VIRTUAL_HOST = r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*"
 QUOTED = r'(?:[^"\\]|\\.)*'
 LOG_LINE = re.compile(
@@ -26,21 +32,22 @@ LOG_LINE = re.compile(
     rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
     rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})"(?P<extra>.*))?'
 )
-# Many formats add headers at the end of the line, as nginx's Docker image does X-Forwarded-For.
+# Many formats append quoted request headers. nginx's Docker image appends X-Forwarded-For.
 EXTRA_FIELD = re.compile(f'"({QUOTED})"')
 ADDRESS = re.compile(r"\d+(\.\d+){3}|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]+")
 
-# Browsers say "prefetch" in one of these headers if nobody has opened the page yet.
+# A browser puts "prefetch" in one of these headers when it loads a page before the user opens it.
 PURPOSE_HEADERS = ("Sec-Purpose", "Purpose", "X-Moz")
 
 
 @dataclass(frozen=True, kw_only=True)
 class LogEntry:
-    """A line of a log in any format. `host` and `agent` are None if the format lacks them.
+    """One logged request, in any format. `host` and `agent` are None if the format lacks them.
 
     Attributes:
-        addresses: The visitor's address, followed by those of any proxies that the request passed.
-        content_type: That of the response, or empty if it was not logged.
+        addresses: Any addresses from X-Forwarded-For, and then the address that connected to the
+            web server. The first is taken to be the visitor, and the others are proxies.
+        content_type: The response's Content-Type, or empty if it was not logged.
     """
 
     time: datetime
@@ -56,15 +63,16 @@ class LogEntry:
 
 
 class SkippedLine(Exception):
-    """A log line does not count as a view. The message completes "skipped 12 lines: ..."."""
+    """Raised for a line that is not a page view. The message completes "skipped 12 lines: ..."."""
 
 
 def read_logs(paths: Sequence[str]) -> Iterator[str]:
     """Yield the lines of several logs, or exit if a log is damaged or overlaps another."""
-    # If two logs overlap, then one of them contains the first line of the other.
+    # Overlapping logs would count the same views twice. If two logs overlap, one of them contains
+    # the other's first line. So collect the first lines, and then watch for them while reading.
     numbers_by_first_line = {}
     for number, path in enumerate(paths):
-        if os.path.isfile(path):  # A pipe can be read only once.
+        if os.path.isfile(path):  # Skip pipes, which can be read only once.
             with exit_if_damaged(path), open(path, "rb") as file:
                 lines = gzip.open(file) if path.endswith(".gz") else file
                 numbers_by_first_line[lines.readline()] = number
@@ -81,6 +89,7 @@ def read_logs(paths: Sequence[str]) -> Iterator[str]:
 
 @contextlib.contextmanager
 def exit_if_damaged(path: str) -> Iterator[None]:
+    """Exit with an error message if the block reads a truncated or corrupt gzip file."""
     try:
         yield
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
@@ -153,7 +162,10 @@ def parse_caddy_line(line: str) -> LogEntry:
 
 
 def find_forwarded(fields: list[str]) -> list[str]:
-    """Return the addresses in the first field that looks like X-Forwarded-For, if there is one."""
+    """Return the addresses in X-Forwarded-For, or [] if none of the `fields` looks like it.
+
+    Text logs do not label their fields, so this takes the first that is a list of IP addresses.
+    """
     for field in fields:
         addresses = [part.strip() for part in field.split(",")]
         if all(map(ADDRESS.fullmatch, addresses)):
@@ -162,7 +174,7 @@ def find_forwarded(fields: list[str]) -> list[str]:
 
 
 def parse_request_line(request_line: str) -> tuple[str, str]:
-    """Return the method and the URL, without any fragment, of "GET /about#team HTTP/1.1"."""
+    """Return the method and the URL: ("GET", "/about") for "GET /about#team HTTP/1.1"."""
     method, _, rest = request_line.partition(" ")
     url, _, _protocol = rest.partition(" ")
     url, _, _fragment = url.partition("#")

@@ -1,7 +1,12 @@
-"""`counter import-log`, which loads page views from a web server's access logs.
+"""`counter import-log`, which backfills daily page views from a web server's access logs.
 
-A day's counts come either from the logs or from the nodes, never from both. The two may have
-different names for the same views, such as views/?p=12 and views/, so merging would count twice.
+The command adds up the logs by day (`logged`; see log_tally.py), reads the counts that the nodes
+already have (`stored`), chooses which days to write, and sets the counters of those days.
+
+It never merges the two sources within a day. The stored counts may come from count_views.js, which
+counts views live in the browser, and may have recorded the same view under another name, such as
+views/?p=12 instead of views/. Merging would count that view twice. So a day that already has counts
+is skipped or, with --replace, overwritten as a whole.
 """
 
 import ipaddress
@@ -31,7 +36,8 @@ from .transfer import check_batch, fail_on_new_rejections
 PREFIXES = ("views/", "referrers/", "campaigns/")
 DRY_RUN_COUNTERS = 30
 
-# Logs may lack these kinds of counter altogether. Each key is a part of such counters' names.
+# The kinds of counter that the nodes may have but the logs may lack entirely, so that --replace
+# would erase them. Maps a substring of such counters' names to a description for the warning.
 OPTIONAL_KINDS = {
     "referrers/": "referrers",
     "campaigns/": "campaigns",
@@ -106,12 +112,12 @@ def parse_site_options(
 
 
 def split_lists(values: tuple[str, ...]) -> list[str]:
-    """Return ["a", "b", "c"] for ("a, b", "c")."""
+    """Flatten a repeatable, comma-separated option: ["a", "b", "c"] for ("a, b", "c")."""
     return " ".join(values).replace(",", " ").split()
 
 
 def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) -> LogTally:
-    """Add up the logs, or exit unless they have the views of exactly one site."""
+    """Add up the logs. Exit if they have no views, or cover several hosts without --site."""
     tally = LogTally(site, RetainedDays(counters))
     for line in read_logs(paths):
         tally.add_line(line)
@@ -131,6 +137,7 @@ def read_stored_counts(counters: Counters, site: SiteOptions, since: date) -> Da
     for prefix in PREFIXES:
         for row in counters.rows(prefix + site.prefix, window="1d", start=since, fresh=True):
             assert isinstance(row.at, datetime)
+            # The prefix of an unnamed site, such as views/, also matches views/site:docs/.
             is_of_another_site = not site.name and row.name.startswith(prefix + SITE_MARKER)
             if row.amount and not is_of_another_site:
                 stored[row.at.date()][row.name] = row.amount
@@ -148,13 +155,17 @@ def print_largest_counters(days: DailyCounts) -> None:
 
 
 def choose_new_days(tally: LogTally, stored: DailyCounts) -> list[date]:
-    """Return the days that are empty or half imported, and warn of views that are left out."""
+    """Without --replace, return the days to write: those that are empty or partly imported.
+
+    Warn about a skipped day if its logged counts differ, or if the logs may cover only part of it.
+    """
     days = []
     for day, logged in sorted(tally.days.items()):
-        if not stored[day] or is_half_imported(day, logged, stored[day]):
+        if not stored[day] or is_partly_imported(day, logged, stored[day]):
             days.append(day)
         elif logged != stored[day] or tally.describe_partial_day(day):
-            # If rotation has split a day, even equal counts may be two different halves.
+            # Warn about a partly logged day even if the counts are equal. Log rotation may have
+            # split the day, in which case the stored counts may come from its other half.
             warn(f"skipped {compare_views(day, logged, stored[day])}")
 
     if len(days) < len(tally.days):
@@ -162,8 +173,11 @@ def choose_new_days(tally: LogTally, stored: DailyCounts) -> list[date]:
     return days
 
 
-def is_half_imported(day: date, logged: Counter[str], stored: Counter[str]) -> bool:
-    """Return whether the nodes have exactly the first batches of a day, as after Ctrl-C."""
+def is_partly_imported(day: date, logged: Counter[str], stored: Counter[str]) -> bool:
+    """Return whether an import of this day was interrupted between two batches, as by Ctrl-C.
+
+    The same logs produce the same batches, so the stored counts then equal the first few batches.
+    """
     written: Counter[str] = Counter()
     for batch in plan_batches(day, logged, stored=Counter()):
         if written == stored:
@@ -175,7 +189,11 @@ def is_half_imported(day: date, logged: Counter[str], stored: Counter[str]) -> b
 def choose_days_to_replace(
     tally: LogTally, stored: DailyCounts, *, needs_confirmation: bool
 ) -> list[date]:
-    """Return the days whose counts differ, asking the user about days that may lose counts."""
+    """With --replace, return the days to write: those whose stored and logged counts differ.
+
+    Days that may lose counts are grouped by the reason. If `needs_confirmation`, the user is asked
+    once for each group, and the groups that the user declines are left out.
+    """
     days = []
     days_by_risk = defaultdict(list)
     for day, logged in sorted(tally.days.items()):
@@ -198,7 +216,7 @@ def choose_days_to_replace(
 
 
 def describe_losses(logged: Counter[str], stored: Counter[str]) -> list[str]:
-    """Return the signs that the logs know less about a day than the nodes do."""
+    """Return the reasons to suspect that replacing `stored` with `logged` would lose counts."""
     losses = []
     if total_views(logged) < total_views(stored):
         losses.append("the logs have fewer views")
@@ -217,7 +235,7 @@ def compare_views(day: date, logged: Counter[str], stored: Counter[str]) -> str:
 
 
 def plan_batches(day: date, logged: Counter[str], stored: Counter[str]) -> list[list[AnyRow]]:
-    """Return the batches that set a day to the logs' counts, with 0 for what the logs lack."""
+    """Return the batches that set a day's counters to `logged`, and its other counters to 0."""
     names = sorted(logged.keys() | stored.keys())
     return list(batches(Row(name, day, logged[name]) for name in names))
 
@@ -232,7 +250,8 @@ def write_days(
             advice = f"stopped at {day}, which is unfinished; run the same command again"
             with advise_retry(advice, has_written=True):
                 for batch in plan_batches(day, logged[day], stored[day]):
-                    # Check first, because `is_half_imported` recognizes only whole batches.
+                    # Do a dry run first. A real write would apply the rows that are not rejected,
+                    # and is_partly_imported() would not recognize that partial batch on a rerun.
                     rejections = check_batch(counters, batch, replace=True)
                     if not rejections:
                         rejections = counters.write_rows(batch, replace=True).rejected

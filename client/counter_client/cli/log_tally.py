@@ -1,4 +1,9 @@
-"""Adds up the views in access logs by day, and reports what was left out."""
+"""Adds up the page views in access logs by day, for `counter import-log`.
+
+`LogTally` parses each line (log_formats.py), decides whether it is a page view (log_views.py), and
+counts the view in memory under its day. Much of that is guesswork, so the tally also records why
+lines were skipped and any signs of a missing option, and prints both in a report.
+"""
 
 import bisect
 import re
@@ -14,9 +19,10 @@ from .output import warn
 
 MAX_EXAMPLES = 5
 MAX_EXAMPLE_LENGTH = 255
-# The name of a query parameter, except for the parameters that only track a link.
+# Captures the name of a query parameter, other than tracking parameters like utm_source and gclid.
 PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
-# The loopback and private addresses (RFC 1918 and RFC 4193), from which a site's proxy connects.
+# Loopback and private addresses (RFC 1918 and RFC 4193). If a log shows these, it may be recording
+# the site's reverse proxy instead of its visitors.
 LOCAL_ADDRESS = re.compile(r"(10|127|192\.168|172\.(1[6-9]|2\d|3[01]))\.|::1$|f[cd]\w\w:")
 PROXY_ADVICE = "if the site is behind a proxy, each line must end with X-Forwarded-For in quotes"
 
@@ -24,7 +30,10 @@ DailyCounts = defaultdict[date, Counter[str]]  # Each day's counts, by counter n
 
 
 class RetainedDays:
-    """The days that the nodes retain, in the cluster's time zone."""
+    """Maps times to the days that the nodes retain, in the cluster's time zone.
+
+    The client does not know that time zone, so it asks a node when each daily window starts.
+    """
 
     def __init__(self, counters: Counters) -> None:
         self._today_ends_at = counters.current_window("views/@1d").ends_at
@@ -49,21 +58,22 @@ class RetainedDays:
             return False
 
 
-class Reloads:
-    """Recognizes reloads, which a log does not mark.
+class ReloadDetector:
+    """Guesses which page views are reloads, since a log does not mark them.
 
-    A view is taken for a reload if the previous view on that day from the same address and user
-    agent had the same page, referrer and campaign.
+    A reload repeats the original request's referrer and campaign. It counts as another view, but
+    must not count those *sources* again. A view is treated as a reload if the same visitor (address
+    and user agent) had the same page and sources in their previous view on that day.
     """
 
     def __init__(self) -> None:
         self._previous_views: dict[tuple[date, str, str | None], PageView] = {}
 
     def observe(self, request: LogEntry, view: PageView, day: date) -> bool:
-        """Note a view, and return whether it is the reload of a page with a source."""
+        """Record a view, and return whether it is a reload whose sources were already counted."""
         visitor = (day, request.addresses[0], request.agent)
         previous_view = self._previous_views.pop(visitor, None)
-        if view.sources:  # Other views have nothing to repeat, and would only take up memory.
+        if view.sources:  # Without sources, nothing could count twice, so save the memory.
             self._previous_views[visitor] = view
         return view == previous_view
 
@@ -72,8 +82,8 @@ class LogTally:
     """The views in the log lines that have been added so far.
 
     Attributes:
-        days: The counts of pages, referrers and campaigns.
-        hosts: The number of views of each host, if the logs name hosts.
+        days: For each day, the counts of pages, referrers and campaigns, by counter name.
+        hosts: The number of views of each virtual host, if the log format includes the host.
     """
 
     def __init__(self, site: SiteOptions, retained_days: RetainedDays) -> None:
@@ -82,11 +92,11 @@ class LogTally:
 
         self._site = site
         self._retained_days = retained_days
-        self._reloads = Reloads()
+        self._reloads = ReloadDetector()
         self._first_time = datetime.max.replace(tzinfo=timezone.utc)
         self._last_time = datetime.min.replace(tzinfo=timezone.utc)
 
-        # The rest is only for the report.
+        # The remaining attributes are statistics for report().
         self._skipped: Counter[str] = Counter()
         self._other_sites: Counter[str] = Counter()
         self._referrers: Counter[str] = Counter()
@@ -95,7 +105,7 @@ class LogTally:
         self._local_reloads = 0
 
     def add_line(self, line: str) -> None:
-        """Count a line's view, or else the reason why the line is skipped."""
+        """Count a line as a page view, or record why it was skipped."""
         try:
             self._add_request(parse_line(line))
         except SkippedLine as reason:
@@ -119,6 +129,7 @@ class LogTally:
         if not is_reload:
             self.days[day].update(view.sources)
         elif LOCAL_ADDRESS.match(request.addresses[0]):
+            # Behind a proxy, visitors share one address, so this may not have been a reload.
             self._local_reloads += 1
 
         if host:
@@ -129,7 +140,7 @@ class LogTally:
         self._ignored_parameters.update(parameters.difference(self._site.page_parameters))
 
     def describe_partial_day(self, day: date) -> str | None:
-        """Say when the logs begin or end, if that is during the given day."""
+        """If the logs begin or end during `day`, and so may cover only part of it, say when."""
         edges = []
         for verb, time in (("begin", self._first_time), ("end", self._last_time)):
             if self._retained_days.contains(day, time):
@@ -168,11 +179,12 @@ class LogTally:
 
 
 def total_views(counts: Counter[str]) -> int:
-    """Add up the pages among a day's counts."""
+    """Return the number of page views in a day's counts, ignoring referrers and campaigns."""
     return sum(count for name, count in counts.items() if name.startswith("views/"))
 
 
 def list_most_common(counts: Counter[str]) -> str:
     """Return text such as "shop.example (1,200), wiki.example (7)"."""
-    examples = counts.most_common(MAX_EXAMPLES)  # Strangers have chosen these names.
+    # The names come from untrusted requests, so truncate them and escape control characters.
+    examples = counts.most_common(MAX_EXAMPLES)
     return ", ".join(f"{escape(name[:MAX_EXAMPLE_LENGTH])} ({count:,})" for name, count in examples)
