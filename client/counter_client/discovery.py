@@ -4,7 +4,7 @@ Suppose that box1 and box2 were both started without --peers. Each believes that
 cluster. A fresh read, which should include the counts of all nodes, then succeeds at box1 without
 those of box2. Neither node can detect the mistake, but a client that lists both of them can.
 
-`Counters` runs this check before reads with `fresh=True`, exports, and its first strict write.
+A client with several URLs checks before `fresh=True` reads, exports, and its first strict write.
 """
 
 import contextlib
@@ -43,7 +43,7 @@ def require_one_cluster(nodes: list[Node], deadline: float) -> None:
 def knows(view: View, other: View) -> bool:
     """Return whether `view` lists the node behind `other`, either as a peer or as itself.
 
-    A node finds itself in `other` if two of the client's URLs lead to that same node.
+    Both views come from the same node if two of the client's URLs lead to it.
     """
     known_ids = [node["id"] for node in (view["self"], *view["peers"])]
     return other["self"]["id"] in known_ids

@@ -62,7 +62,7 @@ def list_other_beginnings(customer: str) -> list[str]:
         elif escaped != escaped.lower():
             beginnings.append(head + escaped.lower())  # .NET writes %2f for %2F.
         if character == " ":
-            beginnings.append(f"{head}+")  # Java and Go encode a space as HTML forms do.
+            beginnings.append(f"{head}+")  # Form encoders, like Java's, write + for a space.
     return beginnings
 
 

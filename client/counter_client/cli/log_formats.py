@@ -24,7 +24,7 @@ from .output import NOTHING_IMPORTED, ExitStatus, fail
 PROGRESS_STEP_BYTES = 256 * 1024
 
 # LOG_LINE matches Combined Log Format, and Common Log Format, which lacks the referrer and user
-# agent. If several sites share a log, lines begin with a virtual host such as "blog.example:443".
+# agent. In a shared log, lines may begin with a virtual host such as "blog.example:443".
 VIRTUAL_HOST = r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*"
 QUOTED = r'(?:[^"\\]|\\.)*'
 LOG_LINE = re.compile(
@@ -45,8 +45,8 @@ class LogEntry:
     """One logged request, in any format. `host` and `agent` are None if the format lacks them.
 
     Attributes:
-        addresses: Any addresses from X-Forwarded-For, and then the address that connected to the
-            web server. The first is taken to be the visitor, and the others are proxies.
+        addresses: Any addresses from X-Forwarded-For, and then the client address that the web
+            server logged. The first is taken to be the visitor's.
         content_type: The response's Content-Type, or empty if it was not logged.
     """
 
@@ -63,7 +63,7 @@ class LogEntry:
 
 
 class SkippedLine(Exception):
-    """Raised for a line that is not a page view. The message completes "skipped 12 lines: ..."."""
+    """Raised for a line that is not counted. The message completes "skipped 12 lines: ..."."""
 
 
 def read_logs(paths: Sequence[str]) -> Iterator[str]:

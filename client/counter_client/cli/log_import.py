@@ -6,7 +6,8 @@ already have (`stored`), chooses which days to write, and sets the counters of t
 It never merges the two sources within a day. The stored counts may come from count_views.js, which
 counts views live in the browser, and may have recorded the same view under another name, such as
 views/?p=12 instead of views/. Merging would count that view twice. So a day that already has counts
-is skipped or, with --replace, overwritten as a whole.
+is skipped or, with --replace, overwritten as a whole. The exception is a day that an interrupted
+import left unfinished, which a rerun completes.
 """
 
 import ipaddress
