@@ -1,15 +1,18 @@
-"""What a node should count, worked out by brute force. This imports nothing from the server.
+"""The oracle: a simple model that computes, by brute force, what count a node should report.
 
-The oracle remembers every write that any node has made. Given the writes that a node has applied:
+During faults, the nodes disagree, so there is no single right count. But a node's version vector
+says exactly which writes it has applied. The oracle remembers every write that any node has made,
+and adds up those in the vector by four rules:
 
-    1. If several nodes have counted one entry of a request, only the last of those copies counts.
+    1. If a request and its retry were counted at different nodes, each entry of the request has
+       several *copies*. Only the copy with the highest id counts.
     2. A reset or a deletion erases the writes that its node had applied, and no others.
-    3. Of the values that concurrent resets have set, just one counts.
-    4. A unique counter counts the different members that are left. Adding one that the node already
-       counts is no write.
+    3. If concurrent resets have set different values, just one of the values counts.
+    4. A unique counter counts its distinct members that have not been erased. Adding a member that
+       the node already counts is not a write.
 
-It knows no rows, and never expires or collects anything. tests/crdt/oracle.py does the same for
-stores without a network.
+The oracle imports nothing from the server, so that the two do not share bugs. It has no rows,
+expiry or garbage collection. tests/crdt/oracle.py is a similar model for stores without a network.
 """
 
 import time
@@ -25,14 +28,14 @@ Vector = dict[str, int]
 
 
 class Id(NamedTuple):
-    """The id of a write. A later write has a greater one."""
+    """The id of a write. It is greater than the ids of all the writes that its node had seen."""
 
     seq: int
     writer: str
 
     @classmethod
     def parse(cls, uuid: str) -> "Id":
-        """Parse the id in a response. No schedule has enough writes to need the fourth group."""
+        """Parse a UUID from a response. A schedule's sequence numbers fit in its last group."""
         writer, _variant, seq = uuid.rsplit("-", 2)
         return cls(int(seq, 16), writer)
 
@@ -46,7 +49,7 @@ def includes(vector: Vector, other: Vector) -> bool:
 
 
 class Zone(NamedTuple):
-    """A time zone around the Unix time at which its offset from UTC changes."""
+    """A time zone with one change of its UTC offset, at the Unix time `changes_at`."""
 
     name: str
     changes_at: int
@@ -95,7 +98,7 @@ class Increment(NamedTuple):
 
 
 class Reset(NamedTuple):
-    """A reset to `value`, with the vector that its node had. A deletion has no `window`."""
+    """A reset to `value`, or a deletion if `window` is None. `seen` is its node's vector."""
 
     id: Id
     window: int | None
@@ -107,8 +110,8 @@ class Oracle:
     """Every write so far, by counter.
 
     Attributes:
-        copies: For each entry of a request, the increments that the nodes have made of it.
-        resets: The resets and deletions.
+        copies: By counter and then by entry of a request, each node's copy of that increment.
+        resets: The resets and deletions of each counter.
     """
 
     def __init__(self) -> None:
@@ -122,7 +125,7 @@ class Oracle:
         if counter.endswith(":unique"):
             return Counter(window for window, _member in self.list_members(counter, vector))
         counts: Counter[int] = Counter()
-        # Of concurrent values, that of the greatest writer is assigned last.
+        # Among concurrent resets, the greatest writer id wins, because its value is assigned last.
         for reset in sorted(self.resets[counter], key=lambda reset: reset.id.writer):
             if reset.value and reset.id.is_in(vector) and self._remains(counter, reset, vector):
                 counts[reset.window] = reset.value
@@ -131,7 +134,7 @@ class Oracle:
         return counts
 
     def list_members(self, counter: str, vector: Vector) -> set[tuple[int, str]]:
-        """Return each window of a unique counter with each of its members."""
+        """Return the (window, member) pairs of a unique counter, for a node with this vector."""
         return {(each.window, each.member) for each in self._list_increments(counter, vector)}
 
     def _list_increments(self, counter: str, vector: Vector) -> Iterator[Increment]:
@@ -141,6 +144,7 @@ class Oracle:
                 yield max(applied)
 
     def _remains(self, counter: str, write: Increment | Reset, vector: Vector) -> bool:
+        """Return whether `write` has survived all the resets and deletions in `vector`."""
         for reset in reversed(self.resets[counter]):
             is_in_scope = reset.window in (write.window, None) and reset is not write
             if is_in_scope and write.id.is_in(reset.seen) and reset.id.is_in(vector):
@@ -148,10 +152,12 @@ class Oracle:
         return True
 
     def is_safe_to_restore(self, saved: Vector, running: list[Vector]) -> bool:
-        """Return whether the guarantees cover starting a node from a file with this vector.
+        """Return whether the counts must stay exact if a node loads a file with vector `saved`.
 
-        They may not if an increment exists only in the file. The others may have dropped the record
-        of its retry, or the rows of a reset that it was concurrent with.
+        `running` has the vectors of the running nodes. An increment that exists only in the file is
+        a risk if it was retried elsewhere, or if its counter has been reset. The running nodes may
+        already have dropped the idempotency key or the rows of the reset, which they would need to
+        correct it.
         """
 
         def is_only_in_file(copy: Increment) -> bool:

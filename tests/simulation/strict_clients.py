@@ -1,4 +1,9 @@
-"""Clients that race each other with strict writes, and the oracle for the order of those writes."""
+"""Clients that race each other with strict writes in a random schedule, and check their order.
+
+Strict writes must be serialized: a node may apply one only if it has all the earlier ones. The
+clients order seats under a limit, and keep one global history of the strict writes. Whenever a node
+applies another, its version vector must cover that history, and the seats must be within the limit.
+"""
 
 import itertools
 from collections.abc import Callable
@@ -24,8 +29,8 @@ class StrictClients:
     """Sends strict writes, and checks each one at the moment at which a node applies it.
 
     Attributes:
-        history: The strict writes so far, in order, without those that crashes have lost.
-        stopped_nodes: The nodes that will come back with their data files, and so lose no writes.
+        history: The strict writes so far, in order, except those that were lost in a crash.
+        stopped_nodes: Nodes that will restart from their data files, so their writes are not lost.
     """
 
     def __init__(
@@ -72,7 +77,7 @@ class StrictClients:
         self._request(node, request_line, lambda id: self._append(node, StrictWrite(id, seats=0)))
 
     def _request(self, node: Node, line: str, record: Callable[[Id], None], *rest: object) -> Reply:
-        """Send a strict write, and check that its response says truthfully what became of it."""
+        """Send a strict write, and check that the status matches what really happened to it."""
         applied = []
 
         def on_write(uuid: str, is_replay: bool) -> None:
@@ -99,7 +104,10 @@ class StrictClients:
         self.history.append(write)
 
     def drop_lost_writes(self) -> None:
-        """Forget the writes that no member has. A backup may bring one back, out of its turn."""
+        """Remove from the history the writes that no node has, which later writes cannot see.
+
+        A backup may still bring such a write back, out of order.
+        """
         members = [node for node in self._network.alive() if not node.peers.own.has_left]
         vectors = [node.store.vector() for node in members + self.stopped_nodes]
         self.history = [write for write in self.history if any(map(write.id.is_in, vectors))]
@@ -108,7 +116,7 @@ class StrictClients:
         return sum(write.seats for write in self.history)
 
     def check(self, node: Node) -> None:
-        """Assert that all writes took their turn, and that a node has counted no other orders."""
+        """Assert that strict writes were serialized, and that a node's count of seats is right."""
         assert not self._violations, self._violations[0]
         expected = self._oracle.add_up(SEATS, node.store.vector())[0]
         assert node.count(SEATS) == expected, "a wrong count: seats"

@@ -1,4 +1,10 @@
-"""What operators do every day: restore a backup, restart a node, and stop the cluster."""
+"""Scenarios for routine operations: restoring a backup, restarting a node and stopping a cluster.
+
+Each operation has its own trap. While one node loads a large backup, the empty nodes must not give
+up on it and serve counts of 0. A standalone node should keep its writer id across restarts, so that
+its counters do not gain a subtotal each time, but only if no write id can be issued twice as a
+result. And a stopping node should warn only if its counts may exist nowhere else.
+"""
 
 import shutil
 from unittest import mock
@@ -11,7 +17,7 @@ from counter.errors import PeerLoading
 
 
 def start_loading(network, address):
-    """Put a node at an address that does nothing but say that it is loading its data file."""
+    """Start a node that tells every peer that it is still loading its data file."""
     network.start(address).handle_peer = mock.Mock(side_effect=PeerLoading("loading"))
 
 
@@ -23,6 +29,7 @@ def test_empty_nodes_are_not_ready_while_a_backup_is_loading(network, seed_of_th
     network.run(60)
     assert not any(node.has_joined() for node in empty)
 
+    # A node with counts takes the loading node's place, as if the loading had finished.
     network.kill("h1:1")
     network.start("h1:1").increment(amount=42)
     for node in empty:
@@ -40,6 +47,7 @@ def test_nodes_stop_waiting_for_a_seed_that_dies_while_loading(network):
 
 
 def test_empty_nodes_that_gave_up_on_a_seed_fail_fresh_reads_until_it_responds(network):
+    """h2 and h3 agree with each other, but the missing seed may have all the counts."""
     for address in ("h2:1", "h3:1"):
         network.start(address, ["h1:1", "h2:1", "h3:1"])
     network.run(30)
@@ -51,7 +59,7 @@ def test_empty_nodes_that_gave_up_on_a_seed_fail_fresh_reads_until_it_responds(n
     assert node.request("GET /count/a?fresh=true").body["count"] == 42
 
 
-# Restarting a lone node
+# Restarting a standalone node
 
 
 def count_once(network, file, seeds=()):
@@ -64,6 +72,7 @@ def count_once(network, file, seeds=()):
 
 
 def test_restarts_of_a_standalone_node_add_no_rows(network):
+    """The five writes have different ids, but share one writer id and therefore one subtotal."""
     file = network.new_path()
     assert len({count_once(network, file) for _ in range(5)}) == 5
     node = network.start("h1:1", file=file)
@@ -72,6 +81,7 @@ def test_restarts_of_a_standalone_node_add_no_rows(network):
 
 @pytest.mark.parametrize("destination", ["original", "elsewhere"])
 def test_a_restored_folder_never_reuses_an_id(network, tmp_path, destination):
+    """The copy predates the second write, so keeping its writer id would repeat a write id."""
     (tmp_path / "original").mkdir()
     count_once(network, tmp_path / "original/data")
     shutil.copytree(tmp_path / "original", tmp_path / "saved")
@@ -82,6 +92,7 @@ def test_a_restored_folder_never_reuses_an_id(network, tmp_path, destination):
 
 
 def test_a_standalone_node_that_crashed_before_saving_never_reuses_an_id(network):
+    """A client has the id of the lost write, but the data file does not know that it was issued."""
     file = network.new_path()
     count_once(network, file)
     node = network.start("h1:1", file=file)
@@ -93,11 +104,11 @@ def test_a_standalone_node_that_crashed_before_saving_never_reuses_an_id(network
 
 @pytest.mark.parametrize("seed", ["h2:1", "absent:1"])
 def test_a_standalone_node_that_is_given_a_seed_takes_a_new_writer_id(network, seed):
-    """The seed may have started from a clone of the same disk."""
+    """The seed may have started from a clone of the same disk, and be using the old writer id."""
     file = network.new_path()
-    alone = count_once(network, file)
+    earlier = count_once(network, file)
     network.start("h2:1")
-    assert count_once(network, file, seeds=[seed]).writer != alone.writer
+    assert count_once(network, file, seeds=[seed]).writer != earlier.writer
 
 
 # Stopping
