@@ -1,4 +1,4 @@
-"""A deleted counter leaves no trace, and no partition, old file or late message brings it back.
+"""Scenarios in which a deletion must last, despite a partition, an old file or a late message.
 
 A deletion is stored as rows that cancel what its node had seen of the counter. Garbage collection
 later removes those rows too, so that the name disappears. If it did so too early, a peer's copy of
@@ -54,7 +54,7 @@ def test_an_old_data_file_does_not_bring_back_a_deleted_counter(network, disks, 
 
 @pytest.mark.parametrize("seed", ["h1:1", "unresolved:1"])
 def test_a_deletion_at_a_restored_node_survives_a_partition(network, disks, trio, seed):
-    """A node that starts from a backup knows no peers, but has a seed and so is not standalone.
+    """h3 starts from a backup and knows no peers, but it has a seed and so is not standalone.
 
     If it discarded the record of the deletion, h1's concurrent increment would bring back the 100.
     """

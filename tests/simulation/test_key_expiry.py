@@ -89,7 +89,7 @@ def test_a_retry_counts_once_if_its_duplicate_arrives_through_a_third_node(netwo
 
 
 def test_keys_expire_under_continuous_writes(network, trio):
-    """The nodes are never fully in sync, so expiry must not wait for that."""
+    """The writes never stop, so expiry must not wait for the cluster to become idle."""
     network.delay_s = 0.1
     trio[0].request("POST /increment/a", key="order-1")
     for _ in range(4 * (TTL_S + REMOVED_WITHIN_S)):

@@ -3,7 +3,8 @@
 Each operation has its own trap. While one node loads a large backup, the empty nodes must not give
 up on it and serve counts of 0. A standalone node should keep its writer id across restarts, so that
 its counters do not gain a subtotal each time, but only if no write id can be issued twice as a
-result. And a stopping node should warn only if its counts may exist nowhere else.
+result. And a stopping node should warn if its counts may exist nowhere else, but not just because a
+peer is dead.
 """
 
 import shutil

@@ -51,7 +51,7 @@ def test_a_standalone_node_cannot_impose_its_shorter_retention_on_a_cluster(
     # A standalone node, either empty or started from a backup, expires the first minute.
     standalone = network.start("h3:1", file=nodes[0].back_up() if is_a_copy else None)
     standalone.increment_many({"visits@1m": 1, "test": 1})
-    # After a deletion has been garbage collected, a node syncs by sending its whole table.
+    # Once this deletion is garbage collected, the node sends its whole table to any new peer.
     standalone.request("DELETE /count/test")
     network.run(UNTIL_WINDOW_DELETED_S)
     assert standalone.count("visits@1m", EPOCH_S) == 0

@@ -60,10 +60,13 @@ def test_a_new_node_expires_windows_although_others_have_come_and_gone(network, 
 
 
 def test_expiry_leaves_no_tombstones_and_only_the_latest_cutoff(network, trio):
-    """Each purged tombstone makes every node rewrite its data file."""
+    """With tombstones, expiry would look like a deletion, and make nodes vacuum their data files.
+
+    Nodes expire windows independently, so several of them write a cutoff for the same window.
+    """
     for node in 2 * trio:
         node.increment("visits@1m")
-        network.partition([node.address])  # so that each writes a cutoff of its own
+        network.partition([node.address])
         network.run(60)
         network.heal()
         network.run(20)
