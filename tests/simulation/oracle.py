@@ -9,7 +9,7 @@ and adds up those in the vector by four rules:
     2. A reset or a deletion erases the writes that its node had applied, and no others.
     3. If concurrent resets have set different values, just one of the values counts.
     4. A unique counter counts its distinct members that have not been erased. Adding a member that
-       the node already counts is not a write.
+       the node already counts records nothing.
 
 The oracle imports nothing from the server, so that the two do not share bugs. It has no rows,
 expiry or garbage collection. tests/crdt/oracle.py is a similar model for stores without a network.
