@@ -145,6 +145,11 @@ def test_export_refuses_a_file_name_in_place_of_the_prefix(run, tmp_path, monkey
     assert run("export", "views/prices.csv") == (0, "name,start,count\n", "")
 
 
+def test_empty_export_of_a_counter_that_is_named_like_a_file_succeeds(run):
+    run("incr", "quiet.csv@1d")
+    assert run("export", "quiet.csv", "--window", "none") == (0, "name,start,count\n", "")
+
+
 def test_failed_export_does_not_pass_for_an_empty_one(load):
     assert load().status == 1
     assert load("name,start,count") == (0, "rows imported: 0\n", "")
