@@ -1,9 +1,11 @@
 """Which seeds a node still has to find."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from counter.cluster.seeds import Seeds
-from counter.errors import PeerError, PeerRefused
+from counter.errors import PeerError, PeerLoading, PeerRefused
 
 TIMEOUT = PeerError("timed out")
 
@@ -39,6 +41,16 @@ def test_a_seed_without_an_address_is_missing(seeds, monkeypatch):
     monkeypatch.setattr("counter.process.system.resolve", fail)
     assert seeds.resolve("seed:1") == []
     assert str(seeds.missing()["seed:1"]) == "no such host"
+
+
+def test_a_loading_seed_that_loses_its_name_is_called_until_it_fails(seeds, resolve, monkeypatch):
+    resolve(seeds, "seed:1", "h1:1")
+    seeds.record_failure("h1:1", PeerLoading("loading"))
+    monkeypatch.setattr("counter.process.system.resolve", Mock(side_effect=OSError))
+    assert seeds.resolve("seed:1") == ["h1:1"]
+    seeds.record_failure("h1:1", TIMEOUT)
+    assert seeds.resolve("seed:1") == []
+    assert seeds.count_loading() == 0
 
 
 def test_a_response_outlasts_later_failures_and_lookups(seeds, resolve):
