@@ -42,6 +42,12 @@ def short_lifetimes(network):
 
 
 @pytest.fixture
+def loopback(network):
+    """Make the address `local:1` lead every node to itself, as 127.0.0.1:8080 would."""
+    network.choose_backend = lambda source, address: source if address == "local:1" else address
+
+
+@pytest.fixture
 def trio(network):
     """Return three nodes at h1:1, h2:1 and h3:1 that have each other as seeds and have joined."""
     addresses = ["h1:1", "h2:1", "h3:1"]

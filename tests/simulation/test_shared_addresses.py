@@ -1,0 +1,203 @@
+"""Scenarios in which two node ids have one address; see counter/cluster/incarnations.py.
+
+After a restart, the cluster has to forget the old id. But if a wrong option gives two running nodes
+one address, it has to keep both, and refuse what it cannot do safely. test_strict_writes.py
+explains the statuses that sell() returns.
+"""
+
+import pytest
+
+from counter.cluster import messages
+from counter.cluster.protocol import HEARTBEAT
+from tests.simulation.test_strict_writes import ADDRESSES, UNTIL_DEAD_S, sell, start_cluster
+
+
+def read_fresh(node):
+    return node.request("GET /count/a?fresh=true&timeout=1")
+
+
+def list_problems(node):
+    return node.request("GET /peers").body["problems"]
+
+
+def assert_works(*nodes):
+    for node in nodes:
+        assert read_fresh(node).status == 200
+        assert sell(node, timeout_s=1).status == 200
+        assert list_problems(node) == []
+
+
+def forget_as_advised(dead, *, at):
+    path = f"/peers/{dead.id}/forget"
+    assert path in list_problems(at)[0]
+    assert at.request(f"POST {path}").status == 200
+
+
+# An address that leads to a different node on every machine, or to none
+
+
+@pytest.mark.parametrize("advertised", [["local:1"] * 2, ["h1:1", "local:1", "local:1"]])
+def test_nodes_with_the_same_local_address_do_not_act_alone(network, loopback, advertised):
+    nodes = [
+        network.start(address, ["h1:1"], advertise=advertise)
+        for address, advertise in zip(ADDRESSES, advertised, strict=False)
+    ]
+    network.run(15)
+
+    assert not network.try_wait_until(lambda: not network.members_agree(), timeout_s=3)
+    assert sum(sell(node, seats=1).status in (200, 202) for node in nodes) <= 1
+    assert {read_fresh(node).status for node in nodes} == {504}
+
+
+def test_a_node_does_not_replace_a_holder_with_the_same_local_address(network, loopback):
+    """The holder is silent twice: when the other node has just started, and in a partition."""
+    network.start("h1:1")
+    holder = network.start("h2:1", ["h1:1"], advertise="local:1")
+    network.run(13.5)
+    assert sell(holder).status == 200
+
+    other = network.start("h3:1", ["h1:1"], advertise="local:1")
+    assert sell(other).status == 504
+    network.partition([holder.address])
+    network.run(UNTIL_DEAD_S)
+    assert sell(other).status == 504
+
+
+def test_a_claim_waits_for_the_writes_of_a_peer_with_the_same_address(network, loopback):
+    first, second = [network.start(each, ["h1:1"], advertise="local:1") for each in ADDRESSES[:2]]
+    network.run(15)
+    second.increment()
+    assert sell(first, seats=1).status == 504
+
+
+def test_nodes_that_cannot_sync_do_not_sell_a_seat_twice(network):
+    """Their heartbeats pass, but must not confirm a claim: the sale could never leave its node."""
+    seeds = ADDRESSES[:2]
+    first, _ = [network.start(each, seeds, advertise="nowhere:1") for each in seeds]
+    network.run(15)
+    assert sell(first, seats=1).status == 504
+
+    for address in seeds:
+        network.shut_down(address)
+    first, _ = start_cluster(network, 2)
+    assert sell(first, seats=1).status == 200
+
+
+# A "copy" is a node whose --advertise was copied from another node
+
+
+def test_a_node_that_advertises_the_address_of_another_sells_nothing(network):
+    """If it held the token, its peers could conclude that it is gone, and claim a second token."""
+    first, second = start_cluster(network, 2)
+    assert sell(first).status == 200  # A later claim would have to wait for the copy.
+    copy = network.start("h3:1", ADDRESSES[:2], advertise=first.address)
+    network.wait_until(copy.has_joined)
+
+    assert "correct --advertise" in sell(copy).body["detail"]
+    assert sell(first).status == sell(second).status == 200
+
+
+def test_no_node_forgets_a_running_copy_even_briefly(network):
+    start_cluster(network, 2)
+    network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
+    network.run(3)
+    assert not network.try_wait_until(lambda: not network.members_agree(), timeout_s=10)
+
+
+def test_both_nodes_report_a_copied_address(network):
+    nodes = [network.start(address, ["h1:1"], advertise="h1:1") for address in ("h1:1", "h2:1")]
+    network.run(7)
+    [at_seed], [at_copy] = [list_problems(node) for node in nodes]
+    assert at_seed.startswith("cannot connect to h1:1; two nodes have that address")
+    assert at_copy.startswith("gets no calls from peers at h1:1; check its --host, its --advertise")
+
+
+def test_a_claim_that_waits_for_a_copy_names_the_shared_address(network):
+    nodes = start_cluster(network, 2)
+    network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
+    network.run(UNTIL_DEAD_S)
+    for node in nodes:
+        detail = sell(node).body["detail"]
+        assert "h1:1; two nodes have that address" in detail
+        assert "forget" not in detail
+
+
+def test_correcting_a_copy_that_holds_the_token_resumes_the_sales(network):
+    """The copy gets the token while the true owner of its address is down."""
+    _, second = start_cluster(network, 2)
+    assert sell(second).status == 200
+    copy = network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
+    network.run(3)
+    network.shut_down("h1:1")
+    network.run(2)
+    assert sell(copy).status == 200
+    first = network.start("h1:1", ADDRESSES[:2])
+    network.run(60)
+    assert sell(second).status == 504
+    assert "--advertise" in list_problems(second)[0]
+
+    network.shut_down("h3:1")
+    corrected = network.start("h3:1", ADDRESSES[:2])
+    network.wait_until(network.is_healthy)
+    assert_works(first, second, corrected)
+
+
+def test_a_standalone_node_advises_to_forget_a_killed_copy(network):
+    first, copy = [network.start(each, ["h1:1"], advertise="h1:1") for each in ADDRESSES[:2]]
+    network.run(5)
+    network.kill(copy.address)
+    network.run(60)
+
+    forget_as_advised(copy, at=first)
+    assert_works(first)
+
+
+# Restarts after a crash
+
+
+def restart_with_a_late_heartbeat(network, node, *, receiver):
+    """Crash and restart a node, and then deliver its last heartbeat. Return the new node."""
+    heartbeat = messages.new_heartbeat(node.app.cluster, node.store, receiver.address)
+    network.kill(node.address)
+    restarted = network.start(node.address, [receiver.address])
+    network.run(2)
+    receiver.handle_peer(HEARTBEAT, heartbeat)
+    return restarted
+
+
+def test_a_restarted_node_does_not_report_its_previous_run(network, trio):
+    network.kill("h3:1")
+    network.cut_links |= {("h1:1", "h3:1"), ("h2:1", "h3:1")}  # so that they notice it late
+    network.run(0.5)
+    restarted = network.start("h3:1", ["h1:1"])
+    network.run(2)
+    assert list_problems(restarted) == []
+
+
+def test_a_late_heartbeat_keeps_a_crashed_holder_only_until_it_is_dead(network, trio):
+    assert sell(trio[2]).status == 200
+    restarted = restart_with_a_late_heartbeat(network, trio[2], receiver=trio[0])
+    network.run(UNTIL_DEAD_S)
+    assert_works(trio[0], trio[1], restarted)
+
+
+def test_a_hanging_call_keeps_a_crashed_node_for_less_than_the_peer_timeout(network):
+    first, _ = start_cluster(network, 2)
+    network.kill("h2:1")
+    del network.nodes["h2:1"]  # Calls time out instead of being refused.
+    first.app.gossip.send_heartbeat("h2:1")
+    network.run(0.5)
+    restarted = network.start("h2:1", ["h1:1"])
+    network.run(network.config.peer_timeout)
+    assert_works(restarted, first)
+
+
+def test_a_node_advises_to_forget_its_previous_run_if_no_peer_is_left_to_do_so(network):
+    first, crashed = start_cluster(network, 2)
+    restarted = restart_with_a_late_heartbeat(network, crashed, receiver=first)
+    network.run(2)
+    network.shut_down(first.address)
+    network.run(60)
+
+    forget_as_advised(crashed, at=restarted)
+    assert_works(restarted)
