@@ -2,7 +2,7 @@
 
 A stress test rarely notices a missing lock, because Python seldom switches threads at the wrong
 moment. This detector looks at the lock on each access to a guarded attribute, so the faulty line
-only has to run once. It cannot tell if a lock is released between two steps that belong together.
+only has to run once. CONTRIBUTING.md lists the races that it cannot see.
 
 simulation/test_races.py uses it. To add it to other tests, pass `-o usefixtures=race_detector`.
 """
@@ -18,39 +18,66 @@ SERVER_MODULES = {"counter", "counter_server", "peers", "replication"}
 
 
 class RaceDetector:
-    """Watches nodes, and collects a description of each unguarded access in `races`."""
+    """Watches the nodes of one test.
+
+    Attributes:
+        races: A description of each access that lacked its lock.
+        declared_locks: The locks that watch() knows, each as (class of its owner, attribute).
+    """
 
     def __init__(self):
         self.races = set()
+        self.declared_locks = set()
 
     def watch(self, node):
-        """Declare what each of a node's locks guards, and return the node."""
-        guard, store, cluster, monitor = self.guard, node.store, node.cluster, node.monitor
+        """Declare each of a node's locks and what it guards. Return the node."""
+        self._watch_store(node.store)
+        self._watch_cluster(node.cluster)
+        self._watch_pool(node.replicator._retry_workers)  # The other pools run the same code.
 
+        lock = self.declare(node.mutex, "lock")
+        self.guard(node.cluster, lock, writes=["mutex_token", "waiting_strict_writes"])
+
+        lock = self.declare(node.connections)
+        self.guard(node.connections, lock, ["_deadlines", "_serving_clients", "_long_requests"])
+
+        self.guard(node.replicator, self.declare(node.replicator), writes=["failed_syncs"])
+        self.guard(node.monitor, self.declare(node.monitor), ["_responses", "_durations"])
+        self.guard(node.monitor.refusals, self.declare(node.monitor.refusals), ["_refused_at"])
+        if node.data_file:
+            self.guard(node.data_file, self.declare(node.data_file), writes=vars(node.data_file))
+        return node
+
+    def _watch_store(self, store):
         state = store._state
-        guard(state, state.lock, writes=vars(state))
+        lock = self.declare(state, "lock")
+        self.guard(state, lock, writes=vars(state))
         for name in "table", "index", "corrections", "uniques", "writer_ids", "deduplicator":
             part = getattr(state, name)
-            guard(part, state.lock, vars(part), readers=[Store.vector, Store.usage, Snapshots.pace])
-        guard(state.table, store._merge_lock, ["merge"])
-        guard(store.snapshots, store.snapshots._report_lock, ["_seq_at_last_pause"])
+            self.guard(part, lock, vars(part), readers=[Store.vector, Store.usage, Snapshots.pace])
 
-        guard(cluster, node.mutex.lock, writes=["mutex_token", "waiting_strict_writes"])
-        guard(cluster.peers, cluster.peers._lock, writes=["own", "_peers"])
-        guard(cluster.seeds, cluster.seeds._lock, ["_errors"])
-        guard(node.replicator, node.replicator._lock, writes=["failed_syncs"])
-        guard(monitor, monitor._lock, ["_responses", "_durations"])
-        guard(monitor.refusals, monitor.refusals._lock, ["_refused_at"])
-        if node.data_file:
-            guard(node.data_file, node.data_file._lock, writes=vars(node.data_file))
+        lock = self.declare(store, "_merge_lock")
+        self.guard(state.table, lock, ["merge"])
 
-        table = node.connections
-        guard(table, table._lock, ["_deadlines", "_serving_clients", "_long_requests"])
+        lock = self.declare(store.snapshots, "_report_lock")
+        self.guard(store.snapshots, lock, ["_seq_at_last_pause"])
 
-        pool = node.replicator._retry_workers  # The other pools run the same code.
-        guard(pool, pool._lock, ["_due"], readers=[WorkerPool.submit])
-        guard(pool, pool._lock, ["_unfinished"], readers=[WorkerPool.is_busy_with])
-        return node
+    def _watch_cluster(self, cluster):
+        self.guard(cluster.peers, self.declare(cluster.peers), writes=["own", "_peers"])
+        self.guard(cluster.seeds, self.declare(cluster.seeds), ["_errors"])
+        lock = self.declare(cluster.incarnations)
+        self.guard(cluster.incarnations, lock, writes=["_previous_ids"])
+        self.declare(cluster.progress, "_condition")  # It raises an error itself if it is not held.
+
+    def _watch_pool(self, pool):
+        lock = self.declare(pool)
+        self.guard(pool, lock, ["_due"], readers=[WorkerPool.submit])
+        self.guard(pool, lock, ["_unfinished"], readers=[WorkerPool.is_busy_with])
+
+    def declare(self, owner, name="_lock"):
+        """Return the lock in an attribute of `owner`, and add it to `declared_locks`."""
+        self.declared_locks.add((type(owner), name))
+        return getattr(owner, name)
 
     def guard(self, target, lock, uses=(), *, writes=(), readers=()):
         """Require a lock for some attributes of an object.
@@ -75,6 +102,7 @@ class RaceDetector:
                     report(f"writes {name}")
                 super().__setattr__(name, value)
 
+        Guarded.__module__ = type(target).__module__  # test_races.py counts the locks by module.
         target.__class__ = Guarded
 
     def _report(self, access, allowed=()):

@@ -1,13 +1,36 @@
 """Runs the code that takes a lock under tests/race_detector.py, which does the checking."""
 
+import ast
 import contextlib
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from tests.helpers import run_node
+from tests.test_layers import FILES, ROOT
 
 pytestmark = pytest.mark.usefixtures("race_detector")
+
+LOCK_TYPES = {"Lock", "RLock", "Condition", "Semaphore", "BoundedSemaphore"}
+
+
+def count_locks(source):
+    """Return how many locks a module creates, by a call or as a dataclass's default_factory."""
+    factories = []
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Call):
+            factories += [node.func, *node.args, *(keyword.value for keyword in node.keywords)]
+    return sum(ast.unparse(each).rpartition(".")[2] in LOCK_TYPES for each in factories)
+
+
+def test_every_lock_of_the_server_is_declared(race_detector, network, disks):
+    network.start("h1:1")
+    declared = Counter(owner.__module__ for owner, _name in race_detector.declared_locks)
+    for path in FILES:
+        module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        created = count_locks(path.read_text(encoding="utf-8"))
+        assert created == declared[module], f"declare each lock of {module} in race_detector.py"
 
 
 def test_the_detector_notices_a_missing_lock(race_detector, network):
