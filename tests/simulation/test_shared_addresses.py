@@ -199,5 +199,6 @@ def test_a_node_advises_to_forget_its_previous_run_if_no_peer_is_left_to_do_so(n
     network.shut_down(first.address)
     network.run(60)
 
+    assert "not itself, but an earlier node" in list_problems(restarted)[0]
     forget_as_advised(crashed, at=restarted)
     assert_works(restarted)
