@@ -54,7 +54,7 @@ class RaceDetector:
         self.guard(state, lock, writes=vars(state))
         for name in "table", "index", "corrections", "uniques", "writer_ids", "deduplicator":
             part = getattr(state, name)
-            self.guard(part, lock, vars(part), readers=[Store.vector, Store.usage, Snapshots.pace])
+            self.guard(part, lock, vars(part), exempt=[Store.vector, Store.usage, Snapshots.pace])
 
         lock = self.declare(store, "_merge_lock")
         self.guard(state.table, lock, ["merge"])
@@ -71,21 +71,21 @@ class RaceDetector:
 
     def _watch_pool(self, pool):
         lock = self.declare(pool)
-        self.guard(pool, lock, ["_due"], readers=[WorkerPool.submit])
-        self.guard(pool, lock, ["_unfinished"], readers=[WorkerPool.is_busy_with])
+        self.guard(pool, lock, ["_due"], exempt=[WorkerPool.submit])
+        self.guard(pool, lock, ["_unfinished"], exempt=[WorkerPool.is_busy_with])
 
     def declare(self, owner, name="_lock"):
         """Return the lock in an attribute of `owner`, and add it to `declared_locks`."""
         self.declared_locks.add((type(owner), name))
         return getattr(owner, name)
 
-    def guard(self, target, lock, uses=(), *, writes=(), readers=()):
+    def guard(self, target, lock, uses=(), *, writes=(), exempt=()):
         """Require a lock for some attributes of an object.
 
         Args:
             uses: The attributes that need the lock even to be read, such as mutable collections.
             writes: The attributes that need the lock only to be assigned.
-            readers: The functions that read without the lock on purpose, directly or not.
+            exempt: The functions that read without the lock on purpose, directly or not.
         """
         report = self._report
 
@@ -94,7 +94,7 @@ class RaceDetector:
         class Guarded(type(target)):
             def __getattribute__(self, name):
                 if name in uses and not lock.locked():
-                    report(f"reads {name}", readers)
+                    report(f"reads {name}", exempt)
                 return super().__getattribute__(name)
 
             def __setattr__(self, name, value):
