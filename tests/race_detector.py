@@ -61,6 +61,7 @@ class RaceDetector:
 
         lock = self.declare(store.snapshots, "_report_lock")
         self.guard(store.snapshots, lock, ["_seq_at_last_pause"])
+        self.guard(store.snapshots, lock, ["_view"], exempt=[Snapshots.take_together])
 
     def _watch_cluster(self, cluster):
         self.guard(cluster.peers, self.declare(cluster.peers), writes=["own", "_peers"])

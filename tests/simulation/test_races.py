@@ -54,7 +54,8 @@ def test_writes_replication_and_cleanup(network, disks, short_lifetimes, trio, m
 def test_nodes_that_crash_stop_and_join(network, trio):
     trio[1].increment()
     network.shut_down("h2:1")
-    network.wait_until(network.start("h4:1", ["h1:1", "h2:1"]).has_joined)
+    network.dns["unknown:1"] = []
+    network.wait_until(network.start("h4:1", ["h1:1", "h2:1", "unknown:1"]).has_joined)
     network.kill("h3:1")
     trio[0].increment()
     network.wait_until(lambda: trio[0].app.replicator.failed_syncs)
