@@ -9,6 +9,7 @@ import time
 from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -268,6 +269,14 @@ def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch)
     with counters.buffer() as buffer:
         buffer.add("threadless")
     assert counters.count("threadless") == 1
+
+
+def test_a_later_add_starts_the_thread_that_could_not_start(counters):
+    buffer = counters.buffer(interval=0.01)
+    with mock.patch.object(threading.Thread, "start", side_effect=RuntimeError):
+        buffer.add("shortage")
+    buffer.add("shortage")
+    wait_until(lambda: counters.count("shortage") == 2)
 
 
 def test_a_string_enum_names_the_same_counter_as_its_value(counters):
