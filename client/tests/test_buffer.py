@@ -167,6 +167,13 @@ def test_more_sums_than_fit_in_one_request(counters):
     assert counters.sum("many/").total == 3000
 
 
+def test_flush_may_wait_for_longer_than_a_key_can_last(counters):
+    buffer = counters.buffer(interval=60)
+    buffer.add("slow flush")
+    assert buffer.flush(timeout=365 * DAY_S)
+    assert counters.count("slow flush") == 1
+
+
 def test_buffer_is_flushed_at_exit(shared_node, connect):
     program = """
         buffer = counters.buffer(interval=60)
