@@ -5,10 +5,11 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
-from unittest.mock import DEFAULT, Mock
+from unittest.mock import DEFAULT, Mock, create_autospec
 
 import pytest
 from counter_client import (
+    Counters,
     MayHaveCounted,
     Meter,
     NotSafeYet,
@@ -334,3 +335,16 @@ def test_an_order_is_paid_once_and_may_share_its_id_with_a_payment_and_an_event(
 def test_spending_cannot_add_credit(meter):
     with pytest.raises(ValueError, match="add_credit"):
         meter.spend_credit("order-1", "acme", -30, time=NOW)
+
+
+def test_a_slow_local_clock_does_not_move_an_event_into_the_future(counters, shift_clock):
+    happened_at = datetime.now(timezone.utc)
+    shift_clock(-300)
+    counters.now()  # The client learns that its clock is slow.
+    assert Meter(counters, "calls").record("slow clock", "acme", 7, time=happened_at).total == 7
+
+
+def test_an_application_can_mock_the_client_of_a_meter():
+    counters = create_autospec(Counters, instance=True)
+    counters.increment_many.return_value = {"credit/acme/balance": 5}
+    assert Meter(counters, "tokens", acks=1).add_credit("1", "acme", 5, time=NOW) == 5
