@@ -1,6 +1,6 @@
-"""Checks for the arguments of `Meter`, where a value of the wrong type could change an invoice.
+"""Checks for arguments of which a wrong value would otherwise go unnoticed, or fail only later.
 
-Each function raises TypeError with the name of the argument.
+Each function raises TypeError or ValueError with the name of the argument.
 """
 
 import operator
@@ -20,6 +20,14 @@ def require_type(argument: str, value: object, expected: type) -> None:
         raise TypeError(f"convert `{argument}` from bytes to str with .decode()")
     if not isinstance(value, expected):
         raise TypeError(f"convert `{argument}` from {type(value).__name__} to {expected.__name__}")
+
+
+def to_str(argument: str, value: str) -> str:
+    """Return any kind of str, such as a member of a `(str, Enum)`, as a plain one."""
+    if issubclass(type(value), str):
+        return str.__str__(value)  # str() and f-strings may give "Color.RED" instead of "red".
+    require_type(argument, value, str)
+    return str(value)  # This is a proxy that poses as a str, like Django's SimpleLazyObject.
 
 
 def require_time(argument: str, value: object) -> None:

@@ -1,0 +1,47 @@
+"""An argument of an unexpected type either does what was meant, or fails at once."""
+
+import enum
+import math
+import uuid
+
+import pytest
+from counter_client import Row
+
+
+def to_enum(value):
+    """Return a member of an enum such as `class Choice(str, Enum)`, which prints as its name."""
+    return enum.Enum("Choice", {"ONE": value}, type=type(value)).ONE
+
+
+def test_an_enum_reads_the_counter_that_it_has_written(counters):
+    name = to_enum("chosen")
+    counters.increment(name, to_enum(3))
+    assert counters.count_many([name]) == {"chosen": 3}
+    assert counters.top(name) == counters.top(match=name) == [("chosen", 3)]
+
+
+@pytest.mark.parametrize("name", [0, uuid.UUID(int=1)])
+def test_an_id_selects_only_the_counters_that_begin_with_it(counters, name):
+    counters.increment_many({str(name): 1, "unselected": 1})
+    assert counters.count_many([name]) == {str(name): 1}
+    assert all(found.startswith(str(name)) for found, _ in counters.counts(name))
+
+
+@pytest.mark.parametrize("name", [None, math.nan, b"a", ("a",), enum.Enum("Plain", "A").A])
+def test_the_description_of_a_value_is_not_taken_for_a_name(counters, name):
+    with pytest.raises(TypeError, match="`name`"):
+        counters.count_many([name])
+    with pytest.raises(TypeError, match="`name`"):
+        counters.increment_many({name: 1})
+    with pytest.raises(TypeError, match="`name`"):
+        counters.write_rows([Row(name, None, 1)])
+
+
+def test_a_row_whose_time_is_missing_does_not_stop_the_others(counters):
+    rows = [Row("undated@1d", math.nan, 1), Row("beside undated", None, 1)]
+    assert len(counters.write_rows(rows).rejected) == 1
+
+
+def test_an_empty_list_does_not_remove_a_limit(counters):
+    with pytest.raises(TypeError, match="`max`"):
+        counters.increment("unlimited", max=[])
