@@ -59,6 +59,16 @@ def to_list(argument: str, values: Iterable[T]) -> list[T]:
     return list(values)
 
 
+def to_dict(argument: str, pairs: Iterable[tuple[str, T]]) -> dict[str, T]:
+    """Like dict(), but refuse a repeated name instead of dropping all but its last value."""
+    values = {}
+    for name, value in pairs:
+        if name in values:
+            raise ValueError(f"{name!r} appears twice in `{argument}`; list it only once")
+        values[name] = value
+    return values
+
+
 def to_id(argument: str, value: Id) -> str:
     """Return an id as text. It may be given as a str, an integer or a UUID."""
     if isinstance(value, SupportsIndex):

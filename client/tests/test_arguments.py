@@ -45,3 +45,9 @@ def test_a_row_whose_time_is_missing_does_not_stop_the_others(counters):
 def test_an_empty_list_does_not_remove_a_limit(counters):
     with pytest.raises(TypeError, match="`max`"):
         counters.increment("unlimited", max=[])
+
+
+def test_a_batch_does_not_drop_a_repeated_name(counters):
+    with pytest.raises(ValueError, match="twice"):
+        counters.increment_many([("repeated", 1), ("repeated", 2)])
+    assert counters.increment_many([("repeated", 1)]) == {"repeated": 1}
