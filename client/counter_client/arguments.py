@@ -12,6 +12,8 @@ from uuid import UUID
 
 T = TypeVar("T")
 
+MAX_ACKS = 1000  # Nodes refuse more.
+
 Id = str | SupportsIndex | UUID
 
 
@@ -50,6 +52,13 @@ def to_amount(argument: str, value: object) -> int:
             " such as billionths of a dollar"
         )
     return to_integer(argument, value)
+
+
+def to_acks(value: int) -> int:
+    """Return a number of nodes as an int. Unlike in Kafka, -1 does not stand for all of them."""
+    if value not in range(MAX_ACKS + 1):
+        raise ValueError(f"`acks` must be a number of nodes, not {value!r}")
+    return int(value)
 
 
 def to_list(argument: str, values: Iterable[T]) -> list[T]:

@@ -5,7 +5,7 @@ import math
 import uuid
 
 import pytest
-from counter_client import Row
+from counter_client import Refused, Row
 
 
 def to_enum(value):
@@ -51,3 +51,30 @@ def test_a_batch_does_not_drop_a_repeated_name(counters):
     with pytest.raises(ValueError, match="twice"):
         counters.increment_many([("repeated", 1), ("repeated", 2)])
     assert counters.increment_many([("repeated", 1)]) == {"repeated": 1}
+
+
+@pytest.mark.parametrize(
+    "method, argument, value",
+    [
+        ("increment", "amount", None),
+        ("reset", "to", None),
+        ("increment", "key", 0),
+        ("increment", "acks", -1),
+    ],
+)
+def test_a_wrong_value_is_not_replaced_with_the_default(counters, method, argument, value):
+    counters.reset("defaults", 5)
+    with pytest.raises((TypeError, ValueError), match=f"`{argument}`"):
+        getattr(counters, method)("defaults", **{argument: value})
+    assert counters.count("defaults") == 5
+
+
+def test_a_key_from_1970_is_too_old(counters):
+    with pytest.raises(Refused, match="older than"):
+        counters.increment("epoch", key="epoch", key_time=0)
+
+
+def test_the_text_false_does_not_replace_a_count(counters):
+    counters.increment("kept", 5)
+    counters.write_rows([Row("kept", None, 1)], replace="false")
+    assert counters.count("kept") == 6
