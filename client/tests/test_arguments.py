@@ -3,9 +3,10 @@
 import enum
 import math
 import uuid
+from collections import UserString
 
 import pytest
-from counter_client import Refused, Row
+from counter_client import MemberRow, Refused, Row
 
 
 def to_enum(value):
@@ -78,3 +79,30 @@ def test_the_text_false_does_not_replace_a_count(counters):
     counters.increment("kept", 5)
     counters.write_rows([Row("kept", None, 1)], replace="false")
     assert counters.count("kept") == 6
+
+
+@pytest.mark.parametrize(
+    "method, arguments",
+    [
+        ("add", [UserString("lazy")]),
+        ("add", [("views", "home")]),
+        ("add", ["neighbor", 2**63]),
+        ("add_member", ["neighbor", 4711]),
+    ],
+)
+def test_a_wrong_entry_does_not_affect_the_rest_of_a_buffer(counters, method, arguments):
+    counters.reset("neighbor")
+    buffer = counters.buffer(interval=60)
+    buffer.add("neighbor", True)
+    with pytest.raises((TypeError, ValueError)):
+        getattr(buffer, method)(*arguments)
+    assert buffer.flush(60)
+    assert counters.count("neighbor") == 1
+
+
+def test_a_member_is_never_counted_as_an_amount(counters):
+    assert counters.write_rows([MemberRow("not unique", None, 4711)]).rejected
+    buffer = counters.buffer(interval=60)
+    buffer.add_member("not unique", None)
+    assert not buffer.flush(60)
+    assert (counters.count("not unique"), buffer.dropped) == (0, 1)

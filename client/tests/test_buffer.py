@@ -6,6 +6,7 @@ import sys
 import textwrap
 import threading
 import time
+import uuid
 from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
@@ -156,6 +157,15 @@ def test_thread_ends_when_nothing_is_left(counters):
 def test_invalid_amount_fails_in_the_caller(counters):
     with pytest.raises(TypeError):
         counters.buffer().add("a", 1.5)
+
+
+@pytest.mark.parametrize("member", [uuid.UUID(int=1), b"alice"])
+def test_member_that_cannot_be_sent_fails_in_the_caller(counters, member):
+    buffer = counters.buffer(interval=60)
+    with pytest.raises(TypeError):
+        buffer.add_member("unsendable@1d:unique", member)
+    buffer.add("sendable")
+    assert buffer.flush(60)
 
 
 def test_more_sums_than_fit_in_one_request(counters):
