@@ -3,10 +3,12 @@
 Each function raises TypeError or ValueError with the name of the argument.
 """
 
+import math
 import operator
 from collections.abc import Iterable
 from datetime import date
-from numbers import Number
+from decimal import Decimal
+from numbers import Number, Real
 from typing import SupportsIndex, TypeVar
 from uuid import UUID
 
@@ -52,6 +54,15 @@ def to_amount(argument: str, value: object) -> int:
             " such as billionths of a dollar"
         )
     return to_integer(argument, value)
+
+
+def to_float(argument: str, value: object, low: float = -math.inf, high: float = math.inf) -> float:
+    """Return any real number from `low` to `high` as a float."""
+    if not isinstance(value, float | Real | Decimal):
+        raise TypeError(f"`{argument}` must be a number, not {value!r}")
+    if not low <= float(value) <= high:  # This also catches NaN.
+        raise ValueError(f"`{argument}` must be from {low} to {high}, not {value}")
+    return float(value)
 
 
 def to_acks(value: int) -> int:

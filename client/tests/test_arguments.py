@@ -4,9 +4,13 @@ import enum
 import math
 import uuid
 from collections import UserString
+from datetime import timedelta
+from decimal import Decimal
 
 import pytest
-from counter_client import MemberRow, Refused, Row
+from counter_client import Counters, MemberRow, Refused, Row
+
+from tests.helpers import wait_until
 
 
 def to_enum(value):
@@ -106,3 +110,19 @@ def test_a_member_is_never_counted_as_an_amount(counters):
     buffer.add_member("not unique", None)
     assert not buffer.flush(60)
     assert (counters.count("not unique"), buffer.dropped) == (0, 1)
+
+
+@pytest.mark.parametrize("value", [None, "2", timedelta(seconds=2), math.nan])
+def test_a_wrong_setting_fails_before_a_buffer_depends_on_it(value):
+    for setting in ("timeout", "deadline", "retry_window"):
+        with pytest.raises((TypeError, ValueError), match=f"`{setting}`"):
+            Counters(**{setting: value})
+    for setting in ("interval", "capacity", "acks"):
+        with pytest.raises((TypeError, ValueError), match=f"`{setting}`"):
+            Counters().buffer(**{setting: value})
+
+
+def test_a_setting_may_be_any_kind_of_number(shared_node, connect):
+    counters = connect(shared_node, deadline=math.inf)
+    counters.buffer(interval=Decimal("0.01"), capacity=math.inf, acks=1.0).add("numbers")
+    wait_until(lambda: counters.count("numbers") == 1)
