@@ -95,6 +95,4 @@ def to_id(argument: str, value: Id) -> str:
         return str(to_integer(argument, value))
     if value in ("", None):
         raise ValueError("the id is empty; give each event or payment an id of its own")
-    if not isinstance(value, UUID):
-        require_type(argument, value, str)
-    return f"{value}"
+    return str(value) if isinstance(value, UUID) else to_str(argument, value)

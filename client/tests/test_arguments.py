@@ -2,13 +2,14 @@
 
 import enum
 import math
+import sys
 import uuid
 from collections import UserString
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 
 import pytest
-from counter_client import Counters, MemberRow, Refused, Row
+from counter_client import Counters, MemberRow, Meter, Refused, Row
 
 from tests.helpers import wait_until
 
@@ -126,3 +127,17 @@ def test_a_setting_may_be_any_kind_of_number(shared_node, connect):
     counters = connect(shared_node, deadline=math.inf)
     counters.buffer(interval=Decimal("0.01"), capacity=math.inf, acks=1.0).add("numbers")
     wait_until(lambda: counters.count("numbers") == 1)
+
+
+def test_an_enum_is_the_same_id_as_its_value(counters):
+    meter = Meter(counters, "enums", period=to_enum("1mo"), durable=False)
+    now = datetime.now(timezone.utc)
+    for each in (to_enum("welcome"), "welcome"):
+        assert counters.increment("welcomes", key=each) == 1
+        assert meter.record(each, "enum", 5, time=now).total == 5
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="an f-string gives the enum's value")
+def test_a_meter_that_counts_under_the_label_of_an_enum_says_so(counters, caplog):
+    Meter(counters, to_enum("tokens"))
+    assert "Choice.ONE does not share its usage with 'tokens'" in caplog.text
