@@ -141,3 +141,8 @@ def test_an_enum_is_the_same_id_as_its_value(counters):
 def test_a_meter_that_counts_under_the_label_of_an_enum_says_so(counters, caplog):
     Meter(counters, to_enum("tokens"))
     assert "Choice.ONE does not share its usage with 'tokens'" in caplog.text
+
+
+def test_all_processes_use_a_set_of_servers_in_the_same_order():
+    urls = [f"http://box{number}" for number in range(10)]
+    assert Counters(set(urls)).servers == urls
