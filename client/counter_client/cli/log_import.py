@@ -27,6 +27,7 @@ from .output import (
     NOTHING_IMPORTED,
     ExitStatus,
     advise_retry,
+    discard_unwritable_output,
     fail,
     print_counts,
     print_write_result,
@@ -126,7 +127,10 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
     if not site.hosts and len(tally.hosts) > 1:
         problem = f"the logs have views of several sites: {list_most_common(tally.hosts)}"
         fail(ExitStatus.REFUSED, problem, f"{NOTHING_IMPORTED}; name yours with --site")
-    tally.report()
+    try:
+        tally.report()
+    except BrokenPipeError:  # The reader has seen enough, but the import is still to be done.
+        discard_unwritable_output()
     if not tally.days:
         fail(ExitStatus.REFUSED, f"{NOTHING_IMPORTED}, because no views were found")
     return tally

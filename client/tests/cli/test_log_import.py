@@ -2,6 +2,8 @@
 
 import gzip
 import io
+import os
+import subprocess
 import sys
 
 import pytest
@@ -242,3 +244,12 @@ def test_a_host_in_the_log_cannot_control_the_terminal(load):
     result = load([caddy_line(), caddy_line(host="\x1b]0;evil\x07")], SITE)
     assert "evil" in result.stdout + result.stderr
     assert "\x1b" not in result.stdout + result.stderr
+
+
+def test_a_closed_pipe_does_not_cancel_the_import(run, counters):
+    command = [sys.executable, "-m", "counter_client", "--servers", counters.node_for()]
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "w") as pipe:
+        subprocess.run([*command, "import-log"], input=log_line().encode(), stdout=pipe, check=True)
+    assert list_counts(counters) == {ABOUT: 1}
