@@ -12,12 +12,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import datetime, timezone
-from functools import partial
 from urllib.parse import quote
 
-from counter_client import CounterError, Counters, MayHaveCounted, Meter, NotSafeYet, Refused
+from counter_client import CounterError, Counters, Meter, NotCounted, Refused
+from counter_client.values import Bounded, WriteOptions
 
 DOLLAR = 10**9  # All amounts are integers, in billionths of a dollar.
+
+Write = Callable[[], object]  # A write counts once, however often it is called.
 
 log = logging.getLogger(__name__)
 counters = Counters(fail_fast=True)  # COUNTER_SERVERS lists the nodes.
@@ -35,6 +37,15 @@ class Account:
     key_per_day: int
     team_per_month: int
 
+    def budgets(self) -> dict[str, int]:
+        """Return each budget by the name of its counter."""
+        team = quote(self.team, safe="")
+        key_name = quote(self.key_name, safe="")
+        return {
+            f"budgets/{team}/keys/{key_name}@1d": self.key_per_day,
+            f"budgets/{team}/team@1mo": self.team_per_month,
+        }
+
 
 @dataclass(frozen=True)
 class Reservation:
@@ -48,9 +59,7 @@ class Reservation:
 
     def settle(self, cost: int) -> None:
         """Bill `cost`, and refund the rest. During an outage, finish that in the background."""
-        details = {"time": self.start, "dimensions": {"model": self.model}}
-        bill = partial(meter.record, self.id, self.account.team, cost, **details)
-        for write in bill, self.prepare_write("refund", cost - self.amount):
+        for write in self.prepare_bill(cost), self.prepare_refund(self.amount - cost):
             try:
                 write()
             except Refused:
@@ -59,20 +68,22 @@ class Reservation:
                 log.warning("queueing a write to settle %s at %d: %s", self, cost, error)
                 retries.submit(self.repeat, write)
 
-    def prepare_write(self, step: str, amount: int, *, check: bool = False) -> Callable[[], object]:
-        """Return a function that adds `amount` to both budgets once, however often it is called."""
-        team, key_name = quote(self.account.team, safe=""), quote(self.account.key_name, safe="")
-        limits = {
-            f"budgets/{team}/keys/{key_name}@1d": self.account.key_per_day,
-            f"budgets/{team}/team@1mo": self.account.team_per_month,
-        }
-        batch = dict.fromkeys(limits, amount)
-        if check:
-            batch = {name: {"amount": amount, "max": limit} for name, limit in limits.items()}
-        options = {"at": self.start, "key": f"{self.id}/{step}", "key_time": time.time()}
-        return partial(counters.increment_many, batch, strict=True, durable=True, **options)
+    def prepare_bill(self, cost: int) -> Write:
+        return lambda: meter.record(
+            self.id, self.account.team, cost, time=self.start, dimensions={"model": self.model}
+        )
 
-    def repeat(self, *writes: Callable[[], object]) -> None:
+    def prepare_refund(self, amount: int) -> Write:
+        batch = {name: Bounded(amount=-amount) for name in self.account.budgets()}
+        return self.prepare_strict_write("refund", batch)
+
+    def prepare_strict_write(self, step: str, batch: dict[str, Bounded]) -> Write:
+        key = f"{self.id}/{step}"
+        # With `key_time`, the nodes refuse a retry that comes after they have forgotten the key.
+        options = WriteOptions(key=key, key_time=time.time(), strict=True, durable=True)
+        return lambda: counters.increment_many(batch, at=self.start, **options)
+
+    def repeat(self, *writes: Write) -> None:
         """Repeat each write until it has counted, but stop if the nodes refuse one."""
         for write in writes:
             while True:
@@ -91,26 +102,29 @@ def reserve(account: Account, model: str, max_cost: int) -> Reservation:
     """Reserve `max_cost`. Raises OutOfBounds if it does not fit, or else any CounterError."""
     start = datetime.fromtimestamp(time.time(), timezone.utc)
     reservation = Reservation(account, model, max_cost, start, uuid.uuid4())
-    write = reservation.prepare_write("reserve", max_cost, check=True)
+    batch = {name: Bounded(amount=max_cost, max=limit) for name, limit in account.budgets().items()}
+    write = reservation.prepare_strict_write("reserve", batch)
     try:
         write()
-    except (MayHaveCounted, NotSafeYet):
+    except NotCounted:
+        raise
+    except CounterError:
         # Refunding a write that never counted would enlarge the budgets, so repeat the write first.
-        retries.submit(reservation.repeat, write, reservation.prepare_write("refund", -max_cost))
+        retries.submit(reservation.repeat, write, reservation.prepare_refund(max_cost))
         raise
     return reservation
 
 
 def read_to_end(stream: AsyncIterator[str]) -> AsyncIterator[str]:
     """Pass on a stream, but read it in a task of its own, which a disconnect does not cancel."""
-    queue = asyncio.Queue()
+    queue: asyncio.Queue[str | asyncio.Task[None]] = asyncio.Queue()
 
     async def read() -> None:
         async for chunk in stream:
             queue.put_nowait(chunk)
 
     async def pass_on() -> AsyncIterator[str]:
-        while (chunk := await queue.get()) is not task:
+        while not isinstance(chunk := await queue.get(), asyncio.Task):
             yield chunk
         task.result()  # This raises the stream's error, if it has failed.
 
