@@ -1,6 +1,7 @@
 """Caps and bills calls to a language model. Copy this file, and see docs/guides/llm-budgets.md.
 
-Before a call, reserve() the most that it can cost. Afterwards, settle() the reservation.
+Before a call, reserve() the most that it can cost. Afterwards, settle() the reservation. In async
+code, use reserve_async() and settle_async().
 """
 
 import asyncio
@@ -8,24 +9,29 @@ import logging
 import time
 import uuid
 from collections.abc import AsyncIterator, Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
+from typing import TypeVar
 from urllib.parse import quote
 
-from counter_client import CounterError, Counters, Meter, NotCounted, Refused
+from counter_client import CounterError, Counters, Meter, NotCounted, Refused, Unreachable
 from counter_client.values import Bounded, WriteOptions
 
 DOLLAR = 10**9  # All amounts are integers, in billionths of a dollar.
+MAX_WAIT_S = 5  # How long an async caller waits for a free thread, or for a settlement.
 
+T = TypeVar("T")
 Write = Callable[[], object]  # A write counts once, however often it is called.
 
 log = logging.getLogger(__name__)
 counters = Counters(fail_fast=True)  # COUNTER_SERVERS lists the nodes.
 meter = Meter(counters, "llm-cost", dimensions=["model"])
-retries = ThreadPoolExecutor(4, thread_name_prefix="llm-budget")
-open_streams: set[asyncio.Task[None]] = set()
+# An outage would fill the pool of asyncio.to_thread(), which asyncio also needs for DNS lookups.
+threads = ThreadPoolExecutor(16, thread_name_prefix="llm-budget")
+retries = ThreadPoolExecutor(4, thread_name_prefix="llm-budget-retry")
+unfinished: set[object] = set()  # The tasks and futures that lifespan() waits for.
 
 
 @dataclass(frozen=True)
@@ -62,11 +68,18 @@ class Reservation:
         for write in self.prepare_bill(cost), self.prepare_refund(self.amount - cost):
             try:
                 write()
-            except Refused:
+            except Refused as error:
+                log.error("cannot settle %s at %d: %s", self, cost, error)
                 raise
             except CounterError as error:
                 log.warning("queueing a write to settle %s at %d: %s", self, cost, error)
-                retries.submit(self.repeat, write)
+                submit(retries, self.repeat, write)
+
+    async def settle_async(self, cost: int) -> None:
+        """Like settle(), but finish in the background after MAX_WAIT_S, or if cancelled."""
+        settlement = asyncio.wrap_future(submit(threads, self.settle, cost))
+        with suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(asyncio.shield(settlement), MAX_WAIT_S)
 
     def prepare_bill(self, cost: int) -> Write:
         return lambda: meter.record(
@@ -110,9 +123,29 @@ def reserve(account: Account, model: str, max_cost: int) -> Reservation:
         raise
     except CounterError:
         # Refunding a write that never counted would enlarge the budgets, so repeat the write first.
-        retries.submit(reservation.repeat, write, reservation.prepare_refund(max_cost))
+        submit(retries, reservation.repeat, write, reservation.prepare_refund(max_cost))
         raise
     return reservation
+
+
+async def reserve_async(account: Account, model: str, max_cost: int) -> Reservation:
+    """Like reserve(). If the caller is cancelled meanwhile, the reservation is refunded."""
+    attempt = submit(threads, reserve, account, model, max_cost)
+
+    def refund() -> None:
+        if attempt.exception() is None:  # This waits for the attempt to end.
+            attempt.result().settle(0)
+
+    result = asyncio.wrap_future(attempt)
+    try:
+        await asyncio.wait([result], timeout=MAX_WAIT_S)
+        if attempt.cancel():  # Only an attempt that has not started can be cancelled.
+            raise Unreachable("too many calls are waiting for the nodes")
+        return await result
+    except asyncio.CancelledError:
+        if not attempt.cancel():
+            submit(retries, refund)
+        raise
 
 
 def read_to_end(stream: AsyncIterator[str]) -> AsyncIterator[str]:
@@ -129,8 +162,8 @@ def read_to_end(stream: AsyncIterator[str]) -> AsyncIterator[str]:
         task.result()  # This raises the stream's error, if it has failed.
 
     task = asyncio.create_task(read())
-    open_streams.add(task)
-    task.add_done_callback(open_streams.remove)
+    unfinished.add(task)
+    task.add_done_callback(unfinished.remove)
     task.add_done_callback(asyncio.Task.result)  # asyncio logs any error, even after a disconnect.
     task.add_done_callback(queue.put_nowait)  # The finished task marks the end of the queue.
     return pass_on()
@@ -138,7 +171,15 @@ def read_to_end(stream: AsyncIterator[str]) -> AsyncIterator[str]:
 
 @asynccontextmanager
 async def lifespan(_app: object) -> AsyncIterator[None]:
-    """Make an ASGI application finish its streams and retries before it exits."""
+    """Make an ASGI application finish its streams and writes before it exits."""
     yield
-    await asyncio.gather(*open_streams, return_exceptions=True)
-    await asyncio.to_thread(retries.shutdown)
+    while unfinished:
+        await asyncio.sleep(0.1)
+
+
+def submit(pool: ThreadPoolExecutor, function: Callable[..., T], *arguments: object) -> Future[T]:
+    """Call a function in a thread, and make lifespan() wait for it."""
+    future = pool.submit(function, *arguments)
+    unfinished.add(future)
+    future.add_done_callback(unfinished.remove)
+    return future

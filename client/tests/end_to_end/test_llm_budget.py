@@ -1,5 +1,6 @@
 """examples/llm_budget.py keeps to its budgets, and bills each call once, on three real nodes."""
 
+import asyncio
 import contextlib
 import itertools
 import os
@@ -17,7 +18,7 @@ from types import SimpleNamespace
 
 import pytest
 import requests
-from counter_client import CounterError, OutOfBounds, Refused
+from counter_client import CounterError, OutOfBounds, Refused, Unreachable
 
 import counter_server
 from counter.cluster.protocol import SYNC
@@ -238,6 +239,70 @@ def test_call_that_spans_midnight_counts_where_it_began(set_time, start_cluster,
     reservation.settle(30)
     assert read_totals(example, at=MIDNIGHT - 1) == (30, 30, 30)
     assert read_totals(example, at=MIDNIGHT) == (0, 0, 0)
+
+
+# Async callers
+
+
+@pytest.fixture
+def stalled(start_cluster, load_example, monkeypatch):
+    """The example, with one open call. Further writes set `is_waiting`, and wait for `resume()`."""
+    example = load_example(start_cluster())
+    example.open_call = example.reserve(example.alice, "small", 100)
+    example.is_waiting, may_write = threading.Event(), threading.Event()
+    example.resume = may_write.set
+    increment_many = example.counters.increment_many
+
+    def wait_and_increment(*arguments, **options):
+        example.is_waiting.set()
+        may_write.wait(DEADLINE_S)
+        return increment_many(*arguments, **options)
+
+    monkeypatch.setattr(example.counters, "increment_many", wait_and_increment)
+    return example
+
+
+def run_and_resume(example, coroutine):
+    async def main():
+        async with example.lifespan(None):
+            try:
+                await asyncio.wait_for(coroutine, DEADLINE_S / 2)
+            finally:
+                example.resume()
+
+    asyncio.run(main())
+
+
+def test_outage_rejects_excess_calls_and_blocks_no_dns_lookup(stalled):
+    async def main():
+        calls = [
+            asyncio.create_task(stalled.reserve_async(stalled.alice, "small", 7)) for _ in range(40)
+        ]
+        errors = await asyncio.gather(*calls[16:], return_exceptions=True)
+        assert {type(error) for error in errors} == {Unreachable}
+        await asyncio.get_running_loop().getaddrinfo("localhost", 80)
+        stalled.resume()
+        await asyncio.gather(*calls[:16])
+
+    run_and_resume(stalled, main())
+    assert_totals(stalled, spent=100 + 16 * 7, billed=0)
+
+
+def test_call_that_is_cancelled_while_it_reserves_is_refunded(stalled):
+    async def main():
+        call = asyncio.create_task(stalled.reserve_async(stalled.alice, "small", 7))
+        await asyncio.to_thread(stalled.is_waiting.wait, DEADLINE_S)
+        call.cancel()
+
+    run_and_resume(stalled, main())
+    assert read_totals(stalled) == (100, 100, 0)
+
+
+def test_settlement_that_finds_no_thread_finishes_in_the_background(stalled):
+    for _ in range(16):
+        stalled.threads.submit(stalled.counters.increment_many, {"other": 1})
+    run_and_resume(stalled, stalled.open_call.settle_async(30))
+    assert read_totals(stalled) == (30, 30, 30)
 
 
 # The guide's FastAPI application
