@@ -65,6 +65,7 @@ class Reservation:
 
     def settle(self, cost: int) -> None:
         """Bill `cost`, and refund the rest. During an outage, finish that in the background."""
+        check_amount(cost)
         for write in self.prepare_bill(cost), self.prepare_refund(self.amount - cost):
             try:
                 write()
@@ -113,6 +114,7 @@ class Reservation:
 
 def reserve(account: Account, model: str, max_cost: int) -> Reservation:
     """Reserve `max_cost`. Raises OutOfBounds if it does not fit, or else any CounterError."""
+    check_amount(max_cost)
     start = datetime.fromtimestamp(time.time(), timezone.utc)
     reservation = Reservation(account, model, max_cost, start, uuid.uuid4())
     batch = {name: Bounded(amount=max_cost, max=limit) for name, limit in account.budgets().items()}
@@ -183,3 +185,9 @@ def submit(pool: ThreadPoolExecutor, function: Callable[..., T], *arguments: obj
     unfinished.add(future)
     future.add_done_callback(unfinished.remove)
     return future
+
+
+def check_amount(amount: int) -> None:
+    """Reject a negative amount, which would enlarge the budgets, and any float or Decimal."""
+    if not isinstance(amount, int) or amount < 0:
+        raise ValueError(f"a cost must be an int, and at least 0, not {amount!r}")

@@ -197,6 +197,17 @@ def test_call_that_exceeds_one_budget_uses_neither(start_cluster, load_example, 
     assert read_totals(example) == (0, 0, 0)
 
 
+@pytest.mark.parametrize("amount", [-1, 0.5])
+def test_negative_or_fractional_cost_changes_nothing(start_cluster, load_example, amount):
+    example = load_example(start_cluster())
+    reservation = example.reserve(example.alice, "small", 100)
+    with pytest.raises(ValueError):
+        example.reserve(example.alice, "small", amount)
+    with pytest.raises(ValueError):
+        reservation.settle(amount)
+    assert read_totals(example) == (100, 100, 0)
+
+
 def test_simultaneous_calls_from_two_processes_never_exceed_a_budget(start_cluster, monkeypatch):
     """Each process uses another node, and the nodes hear of each other's writes a second late.
 
