@@ -22,6 +22,7 @@ from counter_client import CounterError, OutOfBounds, Refused, Unreachable
 
 import counter_server
 from counter.cluster.protocol import SYNC
+from counter.errors import Invalid
 from tests.helpers import DEADLINE_S, Client, Process, run_node, wait_until
 from tests.test_docs import find_blocks, read
 from tests.test_guides import find_free_ports
@@ -379,6 +380,16 @@ def test_call_that_the_provider_rejects_is_refunded(app):
     with app.chat("reject") as response:
         assert response.status_code == 502
     assert read_totals(app.example) == (0, 0, 0)
+
+
+def test_failure_to_reserve_is_logged(app, monkeypatch):
+    def refuse(*_):
+        raise Invalid("this node is misconfigured")
+
+    monkeypatch.setattr("counter.api.write_concerns.parse", refuse)
+    with app.chat("hello") as response:
+        assert response.status_code == 503
+    assert "this node is misconfigured" in app.log.read_text()
 
 
 def test_broken_stream_keeps_its_reservation_and_is_not_billed(app):
