@@ -1,0 +1,212 @@
+"""The classes for asyncio."""
+
+import asyncio
+import importlib
+import inspect
+import subprocess
+import sys
+import threading
+import time
+from datetime import datetime, timezone
+from pathlib import Path
+
+import pytest
+from counter_client import Counters, MayHaveCounted, Meter, OutOfBounds, Refused, Unreachable
+from counter_client.aio import THREADS_PER_LANE, AsyncCounters, AsyncMeter
+from counter_client.node import Node
+from scripted_node import COUNTED, GENEROUS_TIMEOUTS, HANG, response
+
+from tests.helpers import wait_until
+
+CLIENT = Path(__file__).parents[1]
+MANY = 3 * THREADS_PER_LANE
+
+
+def connect(node, **options):
+    return AsyncCounters(str(node), **GENEROUS_TIMEOUTS | options)
+
+
+async def gather(calls):
+    return await asyncio.gather(*calls, return_exceptions=True)
+
+
+async def start_and_cancel(calls):
+    tasks = [asyncio.create_task(call) for call in calls]
+    await asyncio.sleep(0)
+    for task in tasks:
+        task.cancel()
+    assert all(isinstance(each, asyncio.CancelledError) for each in await gather(tasks))
+
+
+@pytest.mark.parametrize(("blocking", "twin"), [(Counters, AsyncCounters), (Meter, AsyncMeter)])
+def test_every_public_method_has_a_twin(blocking, twin):
+    assert inspect.signature(twin) == inspect.signature(blocking)
+    for name, method in inspect.getmembers(blocking, inspect.isfunction):
+        if name.startswith("_"):
+            continue
+        other = getattr(twin, "aclose" if name == "close" else name)
+        signature = inspect.signature(method)
+        assert inspect.signature(other).parameters == signature.parameters
+        assert other.__doc__ == method.__doc__ or name in ("close", "watch")
+        if "Itera" in str(signature.return_annotation):
+            assert inspect.isasyncgenfunction(other)
+        else:
+            assert inspect.iscoroutinefunction(other) or name == "buffer"
+
+
+def test_results_and_errors_come_from_other_threads(shared_node, monkeypatch):
+    send = Node.send
+
+    def checked_send(*arguments):
+        assert threading.current_thread().name.startswith("counter-client")
+        return send(*arguments)
+
+    monkeypatch.setattr(Node, "send", checked_send)
+
+    async def main():
+        async with connect(shared_node) as counters:
+            await counters.increment_many({f"aio/{number}": 1 for number in range(1000)})
+            assert (await counters.increment("aio/last")).id
+            with pytest.raises(OutOfBounds):
+                await counters.increment("aio/last", max=1)
+            assert len([each async for each in counters.counts("aio/")]) == 1001
+            assert len([each async for each in counters.rows("aio/")]) == 1001
+            pieces = [each async for each in counters.export_in_pieces("aio/")]
+            assert b"".join(pieces).decode() == await counters.export("aio/")
+
+            values = counters.watch("aio/last")
+            assert await anext(values) == 1
+            assert await counters.increment("aio/last") == await anext(values) == 2
+
+            meter, now = AsyncMeter(counters, "aio-use", durable=False), datetime.now(timezone.utc)
+            await meter.record("event", "aio", 5, time=now)
+            assert await meter.usage(at=now) == {("aio",): 5}
+
+    asyncio.run(main())
+
+
+def test_cancelled_writes_outlive_their_loop_and_aclose_waits(scripted_node, caplog):
+    node = scripted_node(release := threading.Event())
+    counters = connect(node)
+    asyncio.run(start_and_cancel(counters.increment("x") for _ in range(MANY)))
+    asyncio.run(start_and_cancel([counters.aclose()]))
+    release.set()
+    asyncio.run(counters.aclose())
+    assert (len(node.requests), caplog.text) == (MANY, "")
+
+
+@pytest.mark.heavy
+def test_write_in_a_cancelled_anyio_scope(scripted_node):
+    anyio = importlib.import_module("anyio")  # comes with FastAPI
+    node = scripted_node(COUNTED)
+
+    async def main():
+        async with connect(node) as counters:
+            for _ in range(MANY):
+                with anyio.CancelScope() as scope:
+                    scope.cancel()
+                    await counters.increment("x")
+
+    asyncio.run(main())
+    assert len(node.requests) == MANY
+
+
+def test_failure_is_logged_only_if_the_caller_is_gone(scripted_node, caplog):
+    async def main():
+        async with connect(scripted_node(response(400))) as counters:
+            with pytest.raises(Refused):
+                await counters.increment("x")
+            await start_and_cancel([counters.add_member("users@1d:unique", "alice")])
+
+    asyncio.run(main())
+    wait_until(lambda: caplog.messages)
+    [message] = caplog.messages
+    assert "add_member(users@1d:unique) failed: Refused" in message
+    assert "alice" not in message
+
+
+def test_cancelled_reads_are_dropped(scripted_node):
+    node = scripted_node(release := threading.Event())
+
+    async def main():
+        async with connect(node) as counters:
+            await start_and_cancel(counters.count("x") for _ in range(MANY))
+            release.set()
+            await counters.count("x")
+
+    asyncio.run(main())
+    assert len(node.requests) <= THREADS_PER_LANE + 1
+
+
+@pytest.mark.parametrize("key", [None, "mine"])
+def test_queue_expires_during_an_outage(scripted_node, key):
+    node = scripted_node(HANG)
+    counters = connect(node, deadline=1)
+    errors = asyncio.run(gather(counters.increment("x", key=key) for _ in range(200)))
+    assert isinstance(errors[0], MayHaveCounted)
+    assert isinstance(errors[-1], Unreachable)
+    assert errors[-1].key.startswith(key or "generated:")
+    assert len(node.requests) <= MANY
+
+
+def test_queue_survives_a_brief_pause(scripted_node):
+    counters = connect(scripted_node(*[HANG] * MANY, COUNTED), deadline=0.2)
+    results = asyncio.run(gather(counters.increment("x") for _ in range(2 * MANY)))
+    asyncio.run(counters.aclose())
+    assert 7 in results
+
+
+@pytest.mark.parametrize("answer", [COUNTED, response(400)], ids=["counted", "refused"])
+@pytest.mark.parametrize("max_wait", [60, 0.5])
+def test_burst_outlasts_the_deadline_but_not_max_wait(scripted_node, monkeypatch, answer, max_wait):
+    send = Node.send
+    monkeypatch.setattr(Node, "send", lambda *arguments: time.sleep(0.1) or send(*arguments))
+    monkeypatch.setattr("counter_client.aio.MAX_WAIT_S", max_wait)
+    counters = connect(scripted_node(answer), deadline=2)
+    results = asyncio.run(gather(counters.increment("x") for _ in range(10 * MANY)))
+    asyncio.run(counters.aclose())
+    assert any(isinstance(each, Unreachable) for each in results) == (max_wait < 1)
+
+
+def test_hung_strict_writes_do_not_hold_up_plain_ones(scripted_node):
+    release = threading.Event()
+    node = scripted_node(*[release] * THREADS_PER_LANE, COUNTED)
+
+    async def main():
+        async with connect(node) as counters:
+            await start_and_cancel(counters.increment("x", strict=True) for _ in range(MANY))
+            wait_until(lambda: len(node.requests) == THREADS_PER_LANE)
+            assert await asyncio.wait_for(counters.increment("x"), 10) == 7
+            release.set()
+
+    asyncio.run(main())
+
+
+def test_forked_child_has_its_own_threads(shared_node):
+    program = f"""if True:
+        import asyncio, os, time
+        from counter_client.aio import AsyncCounters
+        counters = AsyncCounters("{shared_node}")
+        asyncio.run(counters.increment("aio-fork"))
+        time.sleep(0.1)  # The thread becomes idle.
+        if os.fork() == 0:
+            print(asyncio.run(asyncio.wait_for(counters.increment("aio-fork"), 20)))
+    """
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=CLIENT) == b"2\n"
+
+
+@pytest.mark.heavy
+def test_mypy_sees_the_parameters(tmp_path):
+    importlib.import_module("mypy")  # skips the test if it is missing
+    # With --strict, an unnecessary "type: ignore" is an error.
+    program = """if True:
+        from counter_client.aio import AsyncCounters, AsyncMeter
+        async def main() -> int:
+            counters = AsyncCounters(deadline="1")  # type: ignore[arg-type]
+            meter = AsyncMeter(counters, "tokens", period=1)  # type: ignore[arg-type]
+            await meter.balance(1)  # type: ignore[arg-type]
+            await counters.increment(strict="yes")  # type: ignore[arg-type]
+            return await counters.increment("x", max=1, strict=True)
+    """
+    command = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "-c", program]
+    subprocess.run([*command, "--cache-dir", tmp_path], cwd=CLIENT, check=True)
