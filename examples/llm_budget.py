@@ -17,9 +17,12 @@ from typing import TypeVar
 from urllib.parse import quote
 
 from counter_client import CounterError, Counters, Meter, NotCounted, Refused, Unreachable
+from counter_client.names import MAX_NAME_BYTES
+from counter_client.spellings import escape_segment
 from counter_client.values import Bounded, WriteOptions
 
 DOLLAR = 10**9  # All amounts are integers, in billionths of a dollar.
+METER_NAME = "llm-cost"
 MAX_WAIT_S = 5  # How long an async caller waits for a free thread, or for a settlement.
 
 T = TypeVar("T")
@@ -27,7 +30,7 @@ Write = Callable[[], object]  # A write counts once, however often it is called.
 
 log = logging.getLogger(__name__)
 counters = Counters(fail_fast=True)  # COUNTER_SERVERS lists the nodes.
-meter = Meter(counters, "llm-cost", dimensions=["model"])
+meter = Meter(counters, METER_NAME, dimensions=["model"])
 # An outage would fill the pool of asyncio.to_thread(), which asyncio also needs for DNS lookups.
 threads = ThreadPoolExecutor(16, thread_name_prefix="llm-budget")
 retries = ThreadPoolExecutor(4, thread_name_prefix="llm-budget-retry")
@@ -113,8 +116,15 @@ class Reservation:
 
 
 def reserve(account: Account, model: str, max_cost: int) -> Reservation:
-    """Reserve `max_cost`. Raises OutOfBounds if it does not fit, or else any CounterError."""
+    """Reserve `max_cost` in both of an account's budgets.
+
+    Raises:
+        OutOfBounds: The cost does not fit into a budget.
+        CounterError: The nodes have not confirmed the reservation, so do not make the call.
+        ValueError: The cost, the team or the model could not be billed.
+    """
     check_amount(max_cost)
+    check_names(account.team, model)
     start = datetime.fromtimestamp(time.time(), timezone.utc)
     reservation = Reservation(account, model, max_cost, start, uuid.uuid4())
     batch = {name: Bounded(amount=max_cost, max=limit) for name, limit in account.budgets().items()}
@@ -191,3 +201,14 @@ def check_amount(amount: int) -> None:
     """Reject a negative amount, which would enlarge the budgets, and any float or Decimal."""
     if not isinstance(amount, int) or amount < 0:
         raise ValueError(f"a cost must be an int, and at least 0, not {amount!r}")
+
+
+def check_names(team: str, model: str) -> None:
+    """Reject a team or a model that the meter would refuse only after the provider was paid."""
+    if not isinstance(team, str) or not isinstance(model, str) or not team:
+        raise ValueError(f"team must be a non-empty str, and model a str, not {team!r}, {model!r}")
+
+    team, model = escape_segment(team), escape_segment(model)
+    for name in f"{METER_NAME}/{team}/{model}", f"meters/{team}/{METER_NAME}":
+        if len(name.encode()) > MAX_NAME_BYTES:
+            raise ValueError(f"the team or the model is too long for the counter name {name}")

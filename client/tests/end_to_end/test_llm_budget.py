@@ -209,6 +209,16 @@ def test_negative_or_fractional_cost_changes_nothing(start_cluster, load_example
     assert read_totals(example) == (100, 100, 0)
 
 
+@pytest.mark.parametrize(
+    "team, model", [("", "small"), (b"acme", "small"), ("acme", None), ("acme", "ü" * 122)]
+)
+def test_a_call_that_could_not_be_billed_is_not_reserved(start_cluster, load_example, team, model):
+    example = load_example(start_cluster())
+    with pytest.raises(ValueError, match="team"):
+        example.reserve(example.Account(team, "alice", 1000, 1000), model, 100)
+    assert list(example.counters.counts()) == []
+
+
 def test_simultaneous_calls_from_two_processes_never_exceed_a_budget(start_cluster, monkeypatch):
     """Each process uses another node, and the nodes hear of each other's writes a second late.
 
