@@ -7,19 +7,23 @@ import subprocess
 import sys
 import threading
 import time
+from collections import UserDict
 from datetime import datetime, timezone
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from counter_client import Counters, MayHaveCounted, Meter, OutOfBounds, Refused, Unreachable
-from counter_client.aio import THREADS_PER_LANE, AsyncCounters, AsyncMeter
+from counter_client.aio import AsyncCounters, AsyncMeter
 from counter_client.node import Node
+from counter_client.offload import THREADS_PER_POOL
+from counter_client.values import NO_KEY
 from scripted_node import COUNTED, GENEROUS_TIMEOUTS, HANG, response
 
 from tests.helpers import wait_until
 
 CLIENT = Path(__file__).parents[1]
-MANY = 3 * THREADS_PER_LANE
+MANY = 3 * THREADS_PER_POOL
 
 
 def connect(node, **options):
@@ -38,16 +42,19 @@ async def start_and_cancel(calls):
     assert all(isinstance(each, asyncio.CancelledError) for each in await gather(tasks))
 
 
-@pytest.mark.parametrize(("blocking", "twin"), [(Counters, AsyncCounters), (Meter, AsyncMeter)])
-def test_every_public_method_has_a_twin(blocking, twin):
-    assert inspect.signature(twin) == inspect.signature(blocking)
+@pytest.mark.parametrize(
+    ("blocking", "async_class"), [(Counters, AsyncCounters), (Meter, AsyncMeter)]
+)
+def test_every_public_method_has_an_async_version(blocking, async_class):
+    constructor = str(inspect.signature(async_class))
+    assert constructor.replace("aio.Async", "client.") == str(inspect.signature(blocking))
     for name, method in inspect.getmembers(blocking, inspect.isfunction):
         if name.startswith("_"):
             continue
-        other = getattr(twin, "aclose" if name == "close" else name)
+        other = getattr(async_class, "aclose" if name == "close" else name)
         signature = inspect.signature(method)
         assert inspect.signature(other).parameters == signature.parameters
-        assert other.__doc__ == method.__doc__ or name in ("close", "watch")
+        assert other.__doc__ == method.__doc__ or name in ("buffer", "close", "watch")
         if "Itera" in str(signature.return_annotation):
             assert inspect.isasyncgenfunction(other)
         else:
@@ -135,7 +142,7 @@ def test_cancelled_reads_are_dropped(scripted_node):
             await counters.count("x")
 
     asyncio.run(main())
-    assert len(node.requests) <= THREADS_PER_LANE + 1
+    assert len(node.requests) <= THREADS_PER_POOL + 1
 
 
 @pytest.mark.parametrize("key", [None, "mine"])
@@ -156,30 +163,63 @@ def test_queue_survives_a_brief_pause(scripted_node):
     assert 7 in results
 
 
-@pytest.mark.parametrize("answer", [COUNTED, response(400)], ids=["counted", "refused"])
+@pytest.mark.parametrize(
+    "answer", [COUNTED, response(400), response(202)], ids=["200", "400", "202"]
+)
 @pytest.mark.parametrize("max_wait", [60, 0.5])
 def test_burst_outlasts_the_deadline_but_not_max_wait(scripted_node, monkeypatch, answer, max_wait):
     send = Node.send
     monkeypatch.setattr(Node, "send", lambda *arguments: time.sleep(0.1) or send(*arguments))
-    monkeypatch.setattr("counter_client.aio.MAX_WAIT_S", max_wait)
+    monkeypatch.setattr("counter_client.offload.MAX_WAIT_S", max_wait)
     counters = connect(scripted_node(answer), deadline=2)
-    results = asyncio.run(gather(counters.increment("x") for _ in range(10 * MANY)))
+    results = asyncio.run(gather(counters.increment("x", key=NO_KEY) for _ in range(10 * MANY)))
     asyncio.run(counters.aclose())
     assert any(isinstance(each, Unreachable) for each in results) == (max_wait < 1)
 
 
-def test_hung_strict_writes_do_not_hold_up_plain_ones(scripted_node):
+@pytest.mark.parametrize("options", [{"strict": True}, {"acks": 2}, {"durable": True}], ids=str)
+def test_hung_writes_do_not_hold_up_plain_ones(scripted_node, options):
     release = threading.Event()
-    node = scripted_node(*[release] * THREADS_PER_LANE, COUNTED)
+    node = scripted_node(*[release] * THREADS_PER_POOL, COUNTED)
 
     async def main():
         async with connect(node) as counters:
-            await start_and_cancel(counters.increment("x", strict=True) for _ in range(MANY))
-            wait_until(lambda: len(node.requests) == THREADS_PER_LANE)
+            await start_and_cancel(counters.increment("x", **options) for _ in range(MANY))
+            wait_until(lambda: len(node.requests) == THREADS_PER_POOL)
             assert await asyncio.wait_for(counters.increment("x"), 10) == 7
             release.set()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("mapping", [dict, UserDict])
+def test_changing_an_argument_does_not_change_a_queued_write(scripted_node, mapping):
+    node = scripted_node(release := threading.Event())
+    amounts = mapping({"x": 1, "users@1d:unique": ["alice"]})
+
+    async def main():
+        async with connect(node) as counters:
+            await start_and_cancel(counters.increment_many(amounts) for _ in range(MANY))
+            amounts["x"] = 2
+            amounts["users@1d:unique"].clear()
+            release.set()
+
+    asyncio.run(main())
+    assert {each.body for each in node.requests} == {b'{"x": 1, "users@1d:unique": ["alice"]}'}
+
+
+def test_a_write_that_fails_for_lack_of_a_thread_is_not_sent_later(scripted_node):
+    node = scripted_node(COUNTED)
+
+    async def main():
+        async with connect(node) as counters:
+            no_threads = mock.patch.object(threading.Thread, "start", side_effect=RuntimeError)
+            with no_threads, pytest.raises(RuntimeError):
+                await counters.increment("x")
+            await counters.increment("x")
+
+    asyncio.run(main())
+    assert len(node.requests) == 1
 
 
 def test_forked_child_has_its_own_threads(shared_node):
