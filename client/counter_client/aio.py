@@ -3,7 +3,7 @@
     async with AsyncCounters("http://box1:8080,http://box2:8080") as counters:
         await counters.increment("orders")
 
-Each method runs the method of the same name in `Counters` or `Meter` on a background thread, and so
+A call runs the method of the same name in `Counters` or `Meter` on a background thread, and so
 has the same arguments, results and errors. offload.py has the threads, and explains why they are
 not those of `asyncio.to_thread`.
 """

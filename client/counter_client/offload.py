@@ -133,7 +133,7 @@ def async_iterator(
 
 
 def copy_containers(value: Any) -> Any:
-    """Copy nested containers, but not the values in them, which may not support copying."""
+    """Copy a list or a set, or a mapping and the containers in it. Leave other values alone."""
     if isinstance(value, Mapping):
         return {key: copy_containers(item) for key, item in value.items()}
     if isinstance(value, list | set | deque):
