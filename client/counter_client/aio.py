@@ -23,6 +23,7 @@ from .offload import Dispatcher, Workload, async_iterator, async_read, async_wri
 from .process import ProcessLocal
 
 WATCH_INTERVAL_S = 0.5
+UNWIND_ITERATIONS = 100  # A cancellation takes a few iterations of the loop for each nested task.
 
 
 class AsyncCounters:
@@ -116,6 +117,10 @@ class AsyncCounters:
 
         This does not flush buffers. The client remains usable.
         """
+        # At shutdown, uvicorn may cancel requests without awaiting them. Let their tasks run first,
+        # so that they reach the writes in their `finally` blocks.
+        for _ in range(UNWIND_ITERATIONS):
+            await asyncio.sleep(0)
         await self._dispatcher.get().wait_for_writes()
         self.blocking.close()
 

@@ -102,6 +102,26 @@ def test_cancelled_writes_outlive_their_loop_and_aclose_waits(scripted_node, cap
     assert (len(node.requests), caplog.text) == (MANY, "")
 
 
+def test_aclose_waits_for_the_write_of_a_task_that_has_only_just_been_cancelled(scripted_node):
+    """When its graceful shutdown times out, uvicorn cancels requests without awaiting them."""
+    node = scripted_node(COUNTED)
+
+    async def serve(counters):
+        try:
+            await asyncio.create_task(asyncio.Event().wait())
+        finally:
+            await counters.increment("x")
+
+    async def main():
+        async with connect(node) as counters:
+            request = asyncio.create_task(serve(counters))
+            await asyncio.sleep(0)
+            request.cancel()
+        assert len(node.requests) == 1
+
+    asyncio.run(main())
+
+
 @pytest.mark.heavy
 def test_write_in_a_cancelled_anyio_scope(scripted_node):
     anyio = importlib.import_module("anyio")  # comes with FastAPI
