@@ -355,15 +355,16 @@ def test_a_retry_keeps_a_time_that_the_node_has_corrected(scripted_node, connect
     assert float(node.requests[-1].headers["Idempotency-Time"]) > node_time - 60
 
 
-def test_a_batch_in_doubt_is_not_dated_anew_for_a_fast_node(scripted_node, connect):
-    """That node's record would not overlap the first one, and so both would count."""
-    too_old = response(400, {"type": "/problems/key-too-old", "time": time.time() + 600})
-    node = scripted_node(CUT, too_old, COUNTED)
-    buffer = connect(node).buffer(interval=60)
-    buffer.add("visits")
-    assert not buffer.flush(60)
-    assert buffer.flush(60)
-    assert len({request.headers["Idempotency-Time"] for request in node.requests}) == 1
+@pytest.mark.parametrize("seconds", [-300, 90])
+def test_wrong_local_clock_loses_nothing_if_the_first_attempt_is_in_doubt(
+    scripted_node, shared_node, connect, shift_clock, seconds
+):
+    shift_clock(seconds)
+    counters = connect(scripted_node(response(502)), shared_node)
+    buffer = counters.buffer(interval=60)
+    buffer.add(f"doubt{seconds}")
+    assert [buffer.flush(60), buffer.flush(60)] == [False, True]
+    assert counters.count(f"doubt{seconds}") == 1
 
 
 def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(
