@@ -24,6 +24,7 @@ from counter_client.values import Bounded, WriteOptions
 DOLLAR = 10**9  # All amounts are integers, in billionths of a dollar.
 METER_NAME = "llm-cost"
 MAX_WAIT_S = 5  # How long an async caller waits for a free thread, or for a settlement.
+STRICT_DEADLINE_S = 7  # With MAX_WAIT_S, this makes a reservation fail within about 12 seconds.
 
 T = TypeVar("T")
 Write = Callable[[], object]  # A write counts once, however often it is called.
@@ -97,7 +98,9 @@ class Reservation:
     def prepare_strict_write(self, step: str, batch: dict[str, Bounded]) -> Write:
         key = f"{self.id}/{step}"
         # With `key_time`, the nodes refuse a retry that comes after they have forgotten the key.
-        options = WriteOptions(key=key, key_time=time.time(), strict=True, durable=True)
+        options = WriteOptions(
+            key=key, key_time=time.time(), strict=True, durable=True, deadline=STRICT_DEADLINE_S
+        )
         return lambda: counters.increment_many(batch, at=self.start, **options)
 
     def repeat(self, *writes: Write) -> None:

@@ -43,6 +43,7 @@ from counter_client import OutOfBounds
 import llm_budget
 
 llm_budget.counters = llm_budget.Counters(timeout=60, deadline=60)
+llm_budget.STRICT_DEADLINE_S = 60
 account = llm_budget.Account("acme", sys.argv[1], key_per_day=700, team_per_month=1000)
 
 def call(_):
