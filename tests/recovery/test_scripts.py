@@ -50,6 +50,13 @@ def test_compose_refuses_an_option_that_the_restore_needs_but_cannot_see(option,
     assert ("compose stop" in calls) == (status == 0)
 
 
+def test_compose_stops_no_node_if_the_last_one_refuses_the_backup():
+    responses = {"*--services": "printf 'node1\\nnode2\\n'", "*node2\\ restore*": "false"}
+    result, calls = run_script("compose/restore", "docker", responses)
+    assert result.returncode == 1
+    assert "compose stop" not in calls
+
+
 @pytest.mark.parametrize("query", ["*.args*", "*whenScaled*"])
 def test_kubernetes_stops_if_a_check_cannot_be_made(query):
     result, calls = run_script("kubernetes/restore", "kubectl", {query: "false"} | KUBERNETES)
