@@ -70,7 +70,7 @@ def test_kubernetes_ignores_the_args_of_a_sidecar():
     assert result.returncode == 0
 
 
-@pytest.mark.parametrize(("tag", "status"), [("5.0.1", 0), ("5.0.1-rc1", 1)])
+@pytest.mark.parametrize(("tag", "status"), [("5.0.1", 0), ("5.0.1-rc1", 1), ("5.0.1@sha256:a", 1)])
 def test_roll_out_stops_if_the_pods_would_get_a_longer_tag(tag, status):
     Path("kustomization.yaml").touch()
     line = f"""
@@ -79,4 +79,6 @@ def test_roll_out_stops_if_the_pods_would_get_a_longer_tag(tag, status):
         export -f docker kubectl; "$0" example/counter:5.0.1
     """
     script = PROGRAM.parent / "deploy/kubernetes/roll-out"
-    assert subprocess.run(["bash", "-c", line, script]).returncode == status
+    result = subprocess.run(["bash", "-c", line, script], capture_output=True, text=True)
+    assert result.returncode == status
+    assert ("remove any digest" in result.stderr) == (status != 0)
