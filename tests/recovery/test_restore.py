@@ -281,6 +281,14 @@ def test_root_may_read_the_file_of_another_user(run, line):
 
 
 @as_root
+def test_a_node_that_runs_as_root_is_told_what_to_do_with_the_file_of_another_user(run):
+    os.chown("a.db", 1234, 5678)
+    assert_refuses(run, "restore backup.db --data a.db", "stop it and move its data file aside")
+    os.rename("a.db", "aside.db")
+    assert run("restore backup.db --data a.db").status == 0
+
+
+@as_root
 def test_root_does_not_follow_the_link_of_another_user(run):
     os.symlink("a.db", "link.db")
     os.lchown("link.db", 1234, 5678)
