@@ -35,6 +35,8 @@ LOG_LINE = re.compile(
 # Many formats append quoted request headers. nginx's Docker image appends X-Forwarded-For.
 EXTRA_FIELD = re.compile(f'"({QUOTED})"')
 ADDRESS = re.compile(r"\d+(\.\d+){3}|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]+")
+# A container's log may begin with a colored name, whose last code sticks to the host or address.
+COLOR_CODE = re.compile(r"\x1b\[[\d;]*m")
 
 # A browser puts "prefetch" in one of these headers when it loads a page before the user opens it.
 PURPOSE_HEADERS = ("Sec-Purpose", "Purpose", "X-Moz")
@@ -116,7 +118,7 @@ def parse_line(line: str) -> LogEntry:
     if line.startswith("{"):
         return parse_caddy_line(line)
 
-    fields = LOG_LINE.search(line)
+    fields = LOG_LINE.search(COLOR_CODE.sub("", line))
     if not fields:
         raise SkippedLine("not in Common or Combined Log Format, or in Caddy's JSON format")
 
