@@ -19,6 +19,7 @@
     /^(?!mozilla\/|opera\/|\[fb)/i, // "[FB" begins the user agent of Facebook's in-app browser.
     /compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless/i,
     /lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab/i,
+    /mediapartners|favicon|gtmetrix|ptst\/|site24x7|phantomjs|nikto/i,
   ];
   const REDIRECT_MS = 500; // A route that is replaced within this time was only a redirect.
   const HAS_RUN = Symbol.for("count_views.js");
