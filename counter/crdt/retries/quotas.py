@@ -48,8 +48,8 @@ def keys_full(log: KeyLog, capacity: int) -> Rejected:
     option = "--max-idempotency-keys"
     if log.size < capacity:
         detail = (
-            f"raise {option}, which is {capacity}: keys with a long TTL,"
-            " or from a token with a prefix, may fill only half of it"
+            "too many idempotency keys with a long TTL, or from a token with a prefix, which may"
+            f" use only half of the limit; raise {option}, which is {capacity}"
         )
     else:
         detail = f"this node has reached {option}, which is {capacity}"
