@@ -96,7 +96,8 @@ class Tokens:
         scheme, _, token = authorization.partition(" ")
         grant = self._grants.get(_hash(token.strip()))
         if grant is None or scheme.lower() != "bearer":
-            raise Rejected(Reason.TOKEN_MISSING, "send a valid Authorization: Bearer TOKEN")
+            detail = "the token is not recognized; send a valid Authorization: Bearer TOKEN"
+            raise Rejected(Reason.TOKEN_MISSING, detail)
         return grant
 
     def reload(self) -> None:

@@ -52,7 +52,8 @@ def test_the_command_names_the_limit_that_a_batch_hits(run):
         "limited/users@12mo:unique": 1,
         "limited/seats": 1,
     }
-    assert run("batch", batch) == (1, "", "counter: limited/seats: 2 would violate max=1\n")
+    error = "counter: limited/seats: a count of 2 would violate max=1\n"
+    assert run("batch", batch) == (1, "", error)
 
 
 def test_an_export_says_that_it_lacks_the_members(run, tmp_path):
