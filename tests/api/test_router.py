@@ -36,6 +36,8 @@ POST /increment?timeout=1         400  timeout requires acks or durable
 POST /increment?acks=0            400  acks must be an integer from 1
 POST /increment?amount=1.5        400  amount must be an integer from
 POST /increment?min=2&max=1       400  min is greater than max
+POST /increment/a@1d:unique       400  as in member=alice
+POST /increment/a?member=alice    400  to count distinct members, use a name like
 POST /increment/                  400  a counter name must be 1 to
 POST /increment/user@home         400  @ is reserved for time windows
 POST /increment/a%00b             400  no control characters
