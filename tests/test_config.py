@@ -147,7 +147,7 @@ INVALID_OPTIONS = """
 --tls-ca /none                need --tls-cert
 --host 0.0.0.0                add --secret-file or --insecure
 --host ::                     add --secret-file or --insecure
---heart 5                     unrecognized arguments: --heart
+--heart 5                     unrecognized arguments: --heart 5; see --help
 """
 
 
