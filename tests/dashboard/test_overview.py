@@ -140,6 +140,14 @@ def test_filter_narrows_the_totals(page, noon, node):
     page.wait_for(".message", "No name starts with “views/bx y”")
 
 
+def test_filter_finds_a_name_as_its_tile_lists_it(page, node):
+    node.post("/increments", json={"tokens/acme/gpt": 1, "tokens/bolt/gpt": 2, "bolts": 4})
+    page.open(node, "filter=acme")
+    assert page.read_totals() == {"tokens/acme*": "1"}
+    page.open(node, "filter=bolt")
+    assert page.read_totals() == {"bolts": "4"}
+
+
 def test_more_tiles_are_shown_on_request(page, node):
     node.post("/increments", json={f"n{number}": 1 for number in range(26)})
     page.open(node)
