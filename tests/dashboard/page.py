@@ -8,6 +8,7 @@ from selenium.common.exceptions import (
     StaleElementReferenceException,
     WebDriverException,
 )
+from selenium.webdriver import ActionChains, Keys
 
 from tests.helpers import wait_until
 
@@ -110,6 +111,11 @@ class Page:
                 return False
 
         wait_until(try_to_click)
+
+    def press_tab(self):
+        """Press the Tab key, and return the element that then has the focus."""
+        ActionChains(self.browser).send_keys(Keys.TAB).perform()
+        return self.browser.switch_to.active_element
 
     @contextlib.contextmanager
     def reloading(self):

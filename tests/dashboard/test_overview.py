@@ -148,6 +148,14 @@ def test_filter_finds_a_name_as_its_tile_lists_it(page, node):
     assert page.read_totals() == {"bolts": "4"}
 
 
+def test_tab_key_starts_at_the_top_of_a_new_page(page, node):
+    node.post("/increments", json={"credit/acme": 10, "credit/bolt": 5})
+    page.open(node, "match=credit/*")
+    page.click("a.name", "bolt")
+    page.wait_for_total(5)
+    assert page.press_tab().text == "← Overview"
+
+
 def test_more_tiles_are_shown_on_request(page, node):
     node.post("/increments", json={f"n{number}": 1 for number in range(26)})
     page.open(node)
