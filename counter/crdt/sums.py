@@ -53,14 +53,15 @@ class Sums(Aggregator):
     def _add_to_subtotal(self, subtotal: NetSubtotal, window: int, amount: int) -> Row:
         row = self._table.rows[subtotal.key]
         amounts = blocks.add(row.value, window, amount)
-        is_new_window = amounts.written != row.value.written
-        if is_new_window or self._corrections.is_corrected(subtotal.key):
+        if self._corrections.is_corrected(subtotal.key):
             return self._table.write(row.writer, subtotal.key, amounts)
 
         # Fast path. Table.write() would mark the counter as stale, and the next read would have to
-        # refresh it. But no window is new and nothing has to be subtracted, so the new amounts can
-        # go straight into the index.
-        subtotal.amounts = amounts
+        # refresh it. But nothing has to be subtracted, so the amounts can go straight to the index.
+        if amounts.written == row.value.written:
+            subtotal.amounts = amounts
+        else:
+            self._index.add_window(subtotal, amounts)
         return self._table.overwrite(row, amounts)
 
     def count(self, counter: str, window: int) -> int:
