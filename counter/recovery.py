@@ -168,7 +168,7 @@ def _check_backup(config: Config, source: str, path: str) -> Iterator[tuple[Path
         store, rule_keeper = _load(copy, meta, config)
         counters = store.usage().counters
         if counters == 0:
-            raise DataFileError("the backup has no counters")
+            raise DataFileError("the backup has no counters; use another backup")
         if shortened := rule_keeper.list_shortened(tuple(meta.keep), store.cutoffs.policy):
             raise ConfigError(
                 f"--keep would delete windows of {shortened[0]} that the backup keeps;"

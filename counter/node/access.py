@@ -54,7 +54,10 @@ class Grant:
         """Return the error for a forbidden action: 401 without a token, and 403 with one."""
         if self.is_anonymous:
             return Rejected(Reason.TOKEN_MISSING, f"to {action}, send Authorization: Bearer TOKEN")
-        return Rejected(Reason.NOT_ALLOWED, f"this token may not {action}")
+        return Rejected(
+            Reason.NOT_ALLOWED,
+            f"this token may not {action}; use another token, or change its line in --token-file",
+        )
 
     def readable_under(self, prefix: str) -> tuple[str, ...]:
         """Narrow a prefix to the parts that the caller may read: views/ may become views/acme/."""
@@ -159,7 +162,10 @@ def _parse_line(words: list[str]) -> TokenLine:
     _, at_sign, suffix = line.prefix.partition("@")
     if at_sign:
         if line.permission != "count":
-            raise ValueError(f"a {line.permission} prefix covers all windows, so it has no @")
+            raise ValueError(
+                f"a {line.permission} prefix covers all windows, so leave out the @ and what"
+                " follows"
+            )
         parse_suffix(suffix)  # Report a malformed suffix now, and not on the first request.
     return line
 

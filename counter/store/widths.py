@@ -27,7 +27,7 @@ def admit(state: State, name: Name, new_widths: set[Width]) -> None:
     unusual = _list_unusual(state) | new_widths
     if name.width not in unusual and len(unusual) >= MAX_UNUSUAL_WIDTHS:
         raise Invalid(
-            f"this node has too many different widths to accept {name.width.text};"
+            f"this node has too many different window widths to accept {name.width.text};"
             " use a width with a number of up to 30, such as 15m or 1d"
         )
     new_widths.add(name.width)

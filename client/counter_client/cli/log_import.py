@@ -132,7 +132,10 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
     except BrokenPipeError:  # The reader has seen enough, but the import is still to be done.
         discard_unwritable_output()
     if not tally.days:
-        fail(ExitStatus.REFUSED, f"{NOTHING_IMPORTED}, because no views were found")
+        fail(
+            ExitStatus.REFUSED,
+            f"{NOTHING_IMPORTED}, because no views were found; check the files and --site",
+        )
     return tally
 
 

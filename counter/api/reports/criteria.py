@@ -65,7 +65,10 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
     suffix = _parse_window(query["window"]) if "window" in query else None
     pattern = groups.compile_pattern(query["match"]) if "match" in query else None
     if period and suffix == NO_SUFFIX:
-        raise Invalid("a period matches only counters with windows")
+        raise Invalid(
+            "a period matches only counters with windows;"
+            " leave out either window=none or the period"
+        )
 
     group_of = None
     if "by" in query:
@@ -84,7 +87,7 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
 def parse_prefix(query: Query) -> str:
     """Return the prefix in ?prefix or ?match, in its stored form: views@24h becomes views@1d."""
     if "prefix" in query and "match" in query:
-        raise Invalid("give either prefix or match")
+        raise Invalid("give either `prefix` or `match`, but not both")
     if "match" in query:
         prefix, _, _ = query["match"].partition("*")
     else:

@@ -54,7 +54,9 @@ def parse_grouping(pattern: str, by: str) -> GroupOf:
         Invalid: `by` is malformed.
     """
     if not POSITIONS.fullmatch(by):
-        raise Invalid("by takes the positions of segments, counted from 1, such as 2 or 2,3")
+        raise Invalid(
+            "`by` takes positions in a name such as a/b/c, counted from 1, such as 2 or 2,3"
+        )
     indexes = {int(position) - 1 for position in by.split(",")}
 
     pattern_base, _, _ = pattern.partition("@")

@@ -86,7 +86,9 @@ def _list_by_name(node: Node, request: Request, limit: int) -> Response:
 
 def _list_largest(node: Node, request: Request, limit: int) -> Response:
     if "start" in request.query:
-        raise Invalid("start requires order=name: values change between pages")
+        raise Invalid(
+            "`start` requires order=name, since values change between pages; raise `limit` instead"
+        )
 
     selection = Selection(node, request)
     largest = heapq.nlargest(limit, _totals(selection.read(), selection), key=itemgetter(1))

@@ -50,7 +50,7 @@ def _parse_names(request: Request, period: Period | None) -> list[Name]:
     """Return the different names in a request. The limit on the request line bounds them."""
     for parameter in request.query:
         if parameter not in PARAMETERS:
-            raise Invalid(f"give either name or {parameter}")
+            raise Invalid(f"give either `name` or `{parameter}`, but not both")
 
     names = [parse_name(text) for text in dict.fromkeys(request.query.get_all("name"))]
     for name in names:

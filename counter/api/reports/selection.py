@@ -159,7 +159,10 @@ class Selection:
     def _pause_or_abort(self) -> None:
         """Let writes run between pages. Raises Rejected if the report has to be aborted."""
         if self._request.http.has_disconnected():
-            raise Invalid("the caller has closed its side of the connection")
+            raise Invalid(
+                "the caller has closed its side of the connection;"
+                " keep it open until the report has arrived"
+            )
         long_requests.admit(self._node, self._request.http, self._request.grant)
         time.sleep(YIELD_S)  # Locks are not fair, so a waiting write needs time to get in.
 

@@ -52,5 +52,8 @@ def keys_full(log: KeyLog, capacity: int) -> Rejected:
             f" use only half of the limit; raise {option}, which is {capacity}"
         )
     else:
-        detail = f"this node has reached {option}, which is {capacity}"
+        detail = (
+            f"this node has reached {option}, which is {capacity};"
+            " retry later, raise that limit, or send a shorter Idempotency-TTL"
+        )
     return Rejected(Reason.KEYS_FULL, detail, wait_s=RETRY_AFTER_S, option=option)
