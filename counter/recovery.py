@@ -76,7 +76,7 @@ def list_warnings(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
     Args:
         meta: The file's metadata, including the node's own warnings, such as about a dead peer.
         is_in_use: Whether a node holds the file's lock.
-        now: The Unix time at which the file was copied.
+        now: The Unix time at which the backup began.
     """
     warnings = list(meta.warnings)
     if not meta.vector:

@@ -1,8 +1,8 @@
-"""The response field `exact`, which tells a client whether it has been given an estimate.
+"""The response field `exact`, which tells a client whether it may have been given an estimate.
 
 orders            {"count": 25000}                   Ordinary counts are always exact.
 users@1d:unique   {"count": 42, "exact": true}       So are unique counts up to 10,000.
-users@1d:unique   {"count": 25000, "exact": false}   Larger unique counts are estimates.
+users@1d:unique   {"count": 25000, "exact": false}   Larger unique counts may be estimates.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ def describe_accuracy(counts: Mapping[str, int]) -> dict[str, object]:
 
     Returns:
         {} if none of the counters is of a kind that has estimates. Otherwise {"exact": True} if
-        all the counts are exact, and {"exact": False} if at least one is an estimate.
+        all the counts are exact, and {"exact": False} if at least one may be an estimate.
     """
     are_exact = []
     for name, count in counts.items():
