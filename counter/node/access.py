@@ -99,7 +99,7 @@ class Tokens:
         scheme, _, token = authorization.partition(" ")
         grant = self._grants.get(_hash(token.strip()))
         if grant is None or scheme.lower() != "bearer":
-            detail = "the token is not recognized; send a valid Authorization: Bearer TOKEN"
+            detail = "the token or its header is invalid; send a valid Authorization: Bearer TOKEN"
             raise Rejected(Reason.TOKEN_MISSING, detail)
         return grant
 

@@ -158,7 +158,7 @@ class LogTally:
             click.echo(f"skipped {total:,} lines: {reason}")
 
         if self._other_sites:
-            warn(f"sites that are not in --site: {list_most_common(self._other_sites)}")
+            warn(f"skipped the sites that are not in --site: {list_most_common(self._other_sites)}")
         if self._views_without_agent:
             warn(f"{self._views_without_agent:,} views have no user agent, and may be by robots")
         if self._site.ignored_networks and not self._skipped[IGNORED]:

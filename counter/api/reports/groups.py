@@ -54,9 +54,7 @@ def parse_grouping(pattern: str, by: str) -> GroupOf:
         Invalid: `by` is malformed.
     """
     if not POSITIONS.fullmatch(by):
-        raise Invalid(
-            "`by` takes positions in a name such as a/b/c, counted from 1, such as 2 or 2,3"
-        )
+        raise Invalid("`by` takes positions such as 2 or 2,3; in the name a/b/c, position 2 is b")
     indexes = {int(position) - 1 for position in by.split(",")}
 
     pattern_base, _, _ = pattern.partition("@")

@@ -53,7 +53,6 @@ def keys_full(log: KeyLog, capacity: int) -> Rejected:
         )
     else:
         detail = (
-            f"this node has reached {option}, which is {capacity};"
-            " retry later, raise that limit, or send a shorter Idempotency-TTL"
+            f"this node has reached {option}, which is {capacity}; retry later, or raise that limit"
         )
     return Rejected(Reason.KEYS_FULL, detail, wait_s=RETRY_AFTER_S, option=option)
