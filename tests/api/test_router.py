@@ -24,8 +24,8 @@ GET /counts?limit=1&limit=2       400  limit is given twice
 GET /counts?prefix=%ff            400  not percent-encoded UTF-8
 GET /counts?limit=0               400  limit must be an integer from 1 to 1000
 GET /counts?order=size            400  order must be name or value
-GET /counts?order=value&start=a   400  start requires order=name
-GET /count?after=4711             400  after must be the ids of increments
+GET /counts?order=value&start=a   400  `start` requires order=name
+GET /count?after=4711             400  `after` must be the ids of increments
 GET /count/a@1h?last=170          400  windows of 1h are kept only since
 GET /count/a@1h?last=0            400  last must be an integer from 1 to 4001
 GET /count/a?last=1               400  requires a windowed counter, such as a@1d
