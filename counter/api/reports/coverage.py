@@ -21,7 +21,7 @@ from collections.abc import Collection
 from counter.api import readiness
 from counter.api.periods import Period
 from counter.api.reports.criteria import Criteria
-from counter.crdt.cutoffs import window_expired
+from counter.crdt.cutoffs import CLOCK_ADVICE, window_expired
 from counter.errors import Invalid, Rejected
 from counter.model.names import PLAIN, Suffix
 from counter.model.retention import windows_to_keep
@@ -101,7 +101,7 @@ class Coverage:
             first_intact = self._cutoffs.first_intact(criteria.prefix, suffix)
             has_gone_back = self._calendar.window_at(suffix.width, self._now) < first_intact
             if has_gone_back:
-                raise window_expired(self._calendar, suffix, first_intact)
+                raise window_expired(self._calendar, suffix, first_intact, CLOCK_ADVICE)
 
     def _require_kept_for_every_suffix(self, period: Period) -> None:
         """Raise Rejected if a report may be empty only because its counters have expired.
