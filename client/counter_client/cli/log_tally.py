@@ -43,7 +43,9 @@ class RetainedDays:
         """Return the day that contains a time, or raise SkippedLine if the day is not retained."""
         oldest_start = self._day_starts[0]
         if time < oldest_start:
-            raise SkippedLine(f"too old; the nodes keep the days since {oldest_start.date()}")
+            raise SkippedLine(
+                f"too old; the nodes keep the days since {oldest_start.date()}; see --keep"
+            )
         if time.timestamp() >= self._today_ends_at:
             raise SkippedLine("in the future")
 
