@@ -35,9 +35,6 @@ class RaceDetector:
         self._watch_cluster(node.cluster)
         self._watch_pool(node.replicator._retry_workers)  # The other pools run the same code.
 
-        lock = self.declare(node.mutex, "lock")
-        self.guard(node.cluster, lock, writes=["mutex_token", "waiting_strict_writes"])
-
         lock = self.declare(node.connections)
         self.guard(node.connections, lock, ["_deadlines", "_serving_clients", "_long_requests"])
 
@@ -66,6 +63,7 @@ class RaceDetector:
     def _watch_cluster(self, cluster):
         self.guard(cluster.peers, self.declare(cluster.peers), writes=["own", "_peers"])
         self.guard(cluster.seeds, self.declare(cluster.seeds), ["_errors"])
+        self.guard(cluster.mutex, self.declare(cluster.mutex), writes=["token", "waiters"])
         lock = self.declare(cluster.incarnations)
         self.guard(cluster.incarnations, lock, writes=["_previous_ids"])
         self.declare(cluster.progress, "_condition")  # It raises an error itself if it is not held.

@@ -86,7 +86,7 @@ def test_the_token_cannot_be_handed_over_during_a_strict_write(network, trio):
     node, is_locked = trio[0], []
 
     def on_write(*_):
-        is_locked.append(node.app.mutex.lock.locked())
+        is_locked.append(node.app.cluster.mutex._lock.locked())
 
     network.spawn(node, lambda: node.handle("POST /increment?strict=true", on_write=on_write))
     network.run(1)

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from counter.api.reports import selection
-from counter.node.mutex import Mutex
+from counter.cluster.mutex import Mutex
 from tests.api.callers import bearer
 from tests.helpers import DEADLINE_S, Client, apply, connect, get_problem, wait_until
 

@@ -1,151 +1,20 @@
-"""A cluster-wide lock for strict writes (?strict=true), which makes a limit hold across all nodes.
+"""Applies ?strict=true writes, after asking for or claiming the token of cluster/mutex.py."""
 
-A node checks a limit such as ?max=100 against its own copy of the count, which may lag. So two
-nodes could each sell the last seat. To prevent that, a node applies strict writes only while it
-holds the cluster's one *mutex token* (unrelated to clients' access tokens). The token travels in
-syncs, together with all earlier writes, and stays at a node until a peer asks or the node stops.
-
-Suppose that A holds the token and has sold 99 of 100 seats, when B and C each get an order:
-
-    1. Ask.        B and C sync with A. Their requests say that they want the token.
-    2. Hand over.  A makes B the holder. Its response gives B the token and the count of 99, and B
-                   sells the last seat. A's response to C also names B, so C asks B next. C gets the
-                   token along with the count of 100, and rejects its order.
-    3. Claim.      C crashes and restarts, so the token is lost. The next node that needs it claims
-                   a new one, with a higher epoch. That node tells every peer, which voids the old
-                   token, and fetches their writes. Only then does it hold the new token.
-
-A cluster's first token is claimed in the same way. Every heartbeat and sync carries the newest
-token that its sender knows of, which is how nodes find the holder.
-
-The token is not a lease, because an unreachable holder may still be selling seats. The other nodes
-reject strict writes until the holder responds or restarts, or until they drop it from the cluster:
-when an operator runs `counter forget`, or after a week of silence.
-
-This is token-based mutual exclusion; see Raynal, "A Simple Taxonomy for Distributed Mutual
-Exclusion Algorithms" (1991). Asking one probable holder after another is from Li and Hudak, "Memory
-Coherence in Shared Virtual Memory Systems" (1989).
-"""
-
-import contextlib
-import logging
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from counter.cluster.cluster import Cluster
 from counter.cluster.membership import Peer, Probe
-from counter.cluster.protocol import Message, MutexToken
-from counter.cluster.validation import is_absurd
+from counter.cluster.protocol import MutexToken
 from counter.config import Config
-from counter.crdt.table import covers
 from counter.errors import Reason, Rejected
 from counter.node import barriers
 from counter.node.interfaces import Membership, Replication
 from counter.node.joining import Joiner
-from counter.process.logs import Throttle
 from counter.process.threads import Runtime, WorkerPool
 from counter.store.operations import Result, Write
 from counter.store.store import Store
 
-log = logging.getLogger("counter.mutex")
-
 ASK_AGAIN_S = 0.1
-MAX_HANDOVER_DELAY_S = 0.1  # The holder may delay a handover this long, to finish its own writes.
-
-
-class Mutex:
-    """This node's view of the mutex token. Thread-safe.
-
-    The methods change only local state. Peers learn of a change from the next heartbeat or sync.
-
-    Attributes:
-        lock: Guards changes to `cluster.mutex_token` and `cluster.waiting_strict_writes`. A strict
-            write holds the lock too, so the token cannot be handed over in the middle of a write.
-    """
-
-    def __init__(self, store: Store, cluster: Cluster) -> None:
-        self.lock = threading.Lock()
-        self._store = store
-        self._cluster = cluster
-        self._own_id = cluster.peers.own.id
-        self._log = Throttle(log, cluster.clock)
-
-    @property
-    def is_held(self) -> bool:
-        """Whether this node holds the token."""
-        return self._cluster.mutex_token.is_held_by(self._own_id)
-
-    @property
-    def is_claiming(self) -> bool:
-        """Whether this node has claimed a new token, and is still waiting for its peers."""
-        token = self._cluster.mutex_token
-        return token.holder == self._own_id and token.is_claim
-
-    def observe(self, message: Message) -> None:
-        """Adopt the token in a peer's message if it is newer. Call this after merging its rows."""
-        token = message.mutex_token
-        if token <= self._cluster.mutex_token:
-            return
-        if is_absurd(max(token.epoch, token.handovers), now=self._cluster.clock.time()):
-            self._log.warn(
-                "refused an absurd mutex token; check that peer's clock, and restart it: addr=%s",
-                message.sender.address,
-            )
-            return
-
-        # Accept a handover only if this node has all of the sender's writes. Heartbeats carry the
-        # token but no rows, so the new holder could otherwise check a limit against a stale count.
-        # A claim is exempt, because the claiming node fetches the writes before it uses the token.
-        if token.is_claim or covers(self._store.vector(), message.vector):
-            with self.lock:
-                self._cluster.mutex_token = max(self._cluster.mutex_token, token)
-            self._cluster.progress.notify()
-
-    def hand_over_if_wanted(self, request: Message) -> None:
-        """Hand the token to the sender of a sync, if it wants the token and this node holds it."""
-
-        def is_done_with_token() -> bool:
-            return not self.is_held or self._cluster.waiting_strict_writes == 0
-
-        if request.wants_mutex_token:
-            self._cluster.progress.wait_until(is_done_with_token, MAX_HANDOVER_DELAY_S)
-            self.hand_over(request.sender.id)
-
-    def hand_over(self, peer_id: str) -> None:
-        """Make a peer the holder, if the token is ours and the peer is active and not stopping."""
-        peer = self._cluster.peers.get(peer_id)
-        if not peer or not peer.is_active or peer.is_stopping:
-            return
-        with self.lock:
-            if self.is_held:
-                self._cluster.mutex_token = self._cluster.mutex_token.handed_to(peer_id)
-        self._cluster.progress.notify()
-
-    def begin_claim(self, lost: MutexToken) -> None:
-        """Start a claim to replace `lost`, unless we are claiming already or know a newer token."""
-        with self.lock:
-            if self._cluster.mutex_token == lost and not self.is_claiming:
-                self._cluster.mutex_token = MutexToken(lost.epoch + 1, 0, self._own_id)
-
-    def finish_claim(self) -> None:
-        """Become the holder of the claimed token, unless a peer has reported a newer one."""
-        with self.lock:
-            if self.is_claiming:
-                self._cluster.mutex_token = self._cluster.mutex_token.handed_to(self._own_id)
-        self._cluster.progress.notify()
-
-    @contextlib.contextmanager
-    def wanted(self) -> Iterator[None]:
-        """Count a strict write as waiting, so that this node's syncs ask for the token."""
-        with self.lock:
-            self._cluster.waiting_strict_writes += 1
-        try:
-            yield
-        finally:
-            with self.lock:
-                self._cluster.waiting_strict_writes -= 1
-            if self._cluster.waiting_strict_writes == 0:
-                self._cluster.progress.notify()
 
 
 class StrictWrites:
@@ -162,13 +31,12 @@ class StrictWrites:
         gossip: Membership,
         replicator: Replication,
         joiner: Joiner,
-        mutex: Mutex,
         runtime: Runtime,
     ) -> None:
         self._config = config
         self._store = store
         self._cluster = cluster
-        self._mutex = mutex
+        self._mutex = cluster.mutex
         self._gossip = gossip
         self._replicator = replicator
         self._joiner = joiner
@@ -229,7 +97,7 @@ class StrictWrites:
             raise Rejected(
                 Reason.PEERS_LATE, "this strict write has timed out waiting for the lock; retry"
             )
-        with self._mutex.lock:
+        with self._mutex.preventing_handover():
             if not self._may_write():  # The token may have been handed over since the first check.
                 return None
             return self._replicator.commit(write, now=self._clock.time())
@@ -261,11 +129,11 @@ class StrictWrites:
         if self._store.is_closed or self._may_write():
             return False
         # Finish a claim even if no local write is waiting any more, because it blocks the peers.
-        return self._cluster.waiting_strict_writes > 0 or self._mutex.is_claiming
+        return self._mutex.waiters > 0 or self._mutex.is_claiming
 
     def _try_to_acquire(self) -> None:
         """Revalidate, request or claim the token, and wait up to ASK_AGAIN_S for the result."""
-        token = self._cluster.mutex_token
+        token = self._mutex.token
         if self._mutex.is_held:
             self._replicator.sync_with(self._peers.reachable())  # See _is_in_touch().
         elif peer := self._find_peer(token.holder):
@@ -274,7 +142,7 @@ class StrictWrites:
             self._claim(token)
 
         def has_news() -> bool:
-            return self._cluster.mutex_token != token or self._may_write()
+            return self._mutex.token != token or self._may_write()
 
         self._progress.wait_until(has_news, ASK_AGAIN_S)
 
@@ -308,7 +176,7 @@ class StrictWrites:
 
         The list is empty if there is no sign that anyone uses strict writes.
         """
-        token = self._cluster.mutex_token
+        token = self._mutex.token
         is_in_use = self._has_been_used or token.epoch > 0
         if not is_in_use or (self._mutex.is_held and self._peers.reachable()):
             return []
@@ -321,7 +189,7 @@ class StrictWrites:
         if self._store.is_closed:
             return Rejected(Reason.STOPPING, "this node is shutting down; use another one")
 
-        token = self._cluster.mutex_token
+        token = self._mutex.token
         if token.is_held_by(self._peers.own.id) and self._peers.active():
             return None  # The holder only needs a sync with any one peer; see _is_in_touch().
         for peer in self._list_needed_peers(token):
@@ -332,7 +200,7 @@ class StrictWrites:
         return None
 
     def _explain_timeout(self) -> Rejected:
-        needed = self._list_needed_peers(self._cluster.mutex_token)
+        needed = self._list_needed_peers(self._mutex.token)
         for peer in needed:
             if self._peers.has_address_conflict(peer):
                 problem = f"this strict write has timed out waiting for {peer.address}"
