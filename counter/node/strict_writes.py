@@ -221,15 +221,15 @@ class StrictWrites:
         """Return the missing seeds that a claim has to wait for, if the token needs a claim."""
         if self._mutex.is_held or self._find_peer(token.holder):
             return []
-        if seeds := self._joiner.list_seeds_that_may_hide_the_cluster():
+        if seeds := self._joiner.required_seeds():
             return seeds  # This node may not have found the real cluster yet.
         if token.epoch > 0:
             return []  # The nodes that told us of this token also know the full member list.
 
         # Knowing of no token does not prove that there has never been one. This node and its peers
         # may all have lost their member lists, by restarting without a data file or from a copy of
-        # one. A missing seed may then have the latest strict writes.
-        return self._joiner.list_missing_seeds_that_are_not_members()
+        # one. An unknown seed may then have the latest strict writes.
+        return self._cluster.unknown_seeds()
 
 
 def _unreachable_error(address: str, advice: str) -> Rejected:
