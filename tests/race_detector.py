@@ -36,7 +36,12 @@ class RaceDetector:
         self._watch_pool(node.replicator._retry_workers)  # The other pools run the same code.
 
         lock = self.declare(node.connections)
-        self.guard(node.connections, lock, ["_deadlines", "_serving_clients", "_long_requests"])
+        self.guard(
+            node.connections,
+            lock,
+            ["_slots", "_request_count", "_long_counts"],
+            writes=["stream_count"],
+        )
 
         self.guard(node.replicator, self.declare(node.replicator), writes=["failed_syncs"])
         self.guard(node.monitor, self.declare(node.monitor), ["_responses", "_durations"])
