@@ -94,9 +94,7 @@ class StrictWrites:
         # A caller that has given up may have retried at another node and been rejected there.
         # Applying the write now would count a request that the caller believes has failed.
         if has_given_up():
-            raise Rejected(
-                Reason.PEERS_LATE, "this strict write has timed out waiting for the lock; retry"
-            )
+            raise _timeout_error("the lock", "retry")
         with self._mutex.preventing_handover():
             if not self._may_write():  # The token may have been handed over since the first check.
                 return None
@@ -201,16 +199,11 @@ class StrictWrites:
 
     def _explain_timeout(self) -> Rejected:
         needed = self._list_needed_peers(self._mutex.token)
-        for peer in needed:
-            if self._peers.has_address_conflict(peer):
-                problem = f"this strict write has timed out waiting for {peer.address}"
-                return Rejected(Reason.PEERS_LATE, f"{problem}; {barriers.ADDRESS_CONFLICT_ADVICE}")
-
+        if suspects := [peer for peer in needed if self._peers.has_address_conflict(peer)]:
+            return _timeout_error(suspects[0].address, barriers.ADDRESS_CONFLICT_ADVICE)
         suspects = [peer for peer in needed if not peer.is_reachable] or needed
-        addresses = ", ".join(peer.address for peer in suspects)
-        problem = f"this strict write has timed out waiting for {addresses or 'the lock'}"
         advice = "retry; if a node stays unreachable, restart it, or forget it once it is dead"
-        return Rejected(Reason.PEERS_LATE, f"{problem}; {advice}")
+        return _timeout_error(", ".join(peer.address for peer in suspects) or "the lock", advice)
 
     def _list_needed_peers(self, token: MutexToken) -> list[Peer]:
         """Return the peer that holds the token, or all current peers if no peer is the holder."""
@@ -235,3 +228,8 @@ class StrictWrites:
 def _unreachable_error(address: str, advice: str) -> Rejected:
     problem = f"strict writes need {address}, which is unreachable"
     return Rejected(Reason.PEERS_DEAD, f"{problem}; {advice}")
+
+
+def _timeout_error(awaited: str, advice: str) -> Rejected:
+    problem = f"this strict write has timed out waiting for {awaited}"
+    return Rejected(Reason.PEERS_LATE, f"{problem}; {advice}")
