@@ -53,19 +53,16 @@ def test_a_visitor_cannot_send_an_amount(tag, tmp_path):
         assert not node.post(f"/increment/a/b@1d{tag}", json={"amount": 9}).ok
 
 
-def test_a_buffer_counts_like_single_writes_or_refuses(tag, noon, node):
+def test_a_buffer_counts_like_single_writes(tag, noon, node):
     with Counters(node.url, timeout=60, deadline=60) as counters, counters.buffer() as buffer:
         for number in (10, 12):
             report(node, f"single@1d{tag}", number)
-            try:
-                if KIND_BY_TAG[tag].takes_members:
-                    buffer.add_member(f"buffered@1d{tag}", str(number))
-                else:
-                    buffer.add(f"buffered@1d{tag}", number)
-            except ValueError:
-                return
+            if KIND_BY_TAG[tag].takes_members:
+                buffer.add_member(f"buffered@1d{tag}", str(number))
+            else:
+                buffer.add(f"buffered@1d{tag}", number)
         assert buffer.flush(timeout=60)
-    assert node.count(f"buffered@1d{tag}") == node.count(f"single@1d{tag}")
+    assert node.count(f"buffered@1d{tag}") == node.count(f"single@1d{tag}") > 0
 
 
 def test_the_client_finds_the_unit(tag):
@@ -78,6 +75,8 @@ def test_openapi_allows_the_name(tag, node):
     assert re.search(components["parameters"]["window"]["schema"]["pattern"], f"1d{tag}")
 
 
-def test_the_dashboard_and_the_docs_mention_the_tag(tag):
+def test_the_dashboard_and_the_docs_have_an_example(tag):
+    """A sum's tag is empty, so look for a whole suffix that no other tag follows."""
     for path in ("counter/dashboard/groups.js", "docs/api.md"):
-        assert tag in (PROGRAM.parent / path).read_text("utf-8"), path
+        text = (PROGRAM.parent / path).read_text("utf-8")
+        assert re.search(f"1d{tag}(?!:)", text), path

@@ -4,23 +4,36 @@ from datetime import datetime, time, timedelta, timezone
 
 import pytest
 from counter_client import Refused, Sum, Unreachable
-from counter_client.testing import run_node
+
+from tests.helpers import run_node
+
+NOON = datetime(2026, 12, 15, 12, tzinfo=timezone.utc)
 
 
 def day(days_ago):
-    return datetime.now(timezone.utc).date() - timedelta(days_ago)
+    return NOON.date() - timedelta(days_ago)
 
 
 def midnight(days_ago):
     return datetime.combine(day(days_ago), time(), timezone.utc)
 
 
+@pytest.fixture(autouse=True)
+def noon(shift_clock):
+    """Start the clock at NOON, also for the nodes, which run in this process."""
+    shift_clock(NOON.timestamp() - datetime.now(timezone.utc).timestamp())
+
+
 @pytest.fixture
-def counters(shared_node, connect):
+def node():
+    with run_node(heartbeat_interval=0.1) as node:
+        yield node
+
+
+@pytest.fixture
+def counters(node, connect):
     """A client with a few days of views under "site/"."""
-    counters = connect(shared_node)
-    for name, _ in list(counters.counts("site/")):
-        counters.delete(name)
+    counters = connect(node.url)
     counters.increment("site/a@1d", 1000, at=day(100))
     counters.increment_many({"site/a@1d": 1, "site/b@1d": 20}, at=day(1))
     counters.increment("site/a@24h", 4)
@@ -105,8 +118,8 @@ def test_counts_follows_pages(counters):
 
 
 def test_dates_are_in_the_nodes_time_zone(connect):
-    with run_node("--time-zone", "Asia/Tokyo") as url:
-        counters = connect(url)
+    with run_node(time_zone="Asia/Tokyo") as node:
+        counters = connect(node.url)
         counters.increment("views@1d", at=midnight(2) - timedelta(hours=9))
         [row] = counters.rows()
         assert row.at.isoformat() == f"{day(2)}T00:00:00+09:00"

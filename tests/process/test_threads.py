@@ -1,5 +1,6 @@
 """Named threads, worker pools and waiting."""
 
+import math
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -97,11 +98,12 @@ def test_stop_wakes_and_joins_every_kind_of_thread(threads, jobs):
     assert list_threads("test-") == []
 
 
-def test_waiting_ends_when_the_condition_is_true_or_at_the_timeout():
-    progress, arrived = Progress(), threading.Event()
-    assert not progress.wait_until(arrived.is_set, timeout_s=0.01)
+def test_waiting_ends_when_notified_or_at_the_timeout(monkeypatch):
+    monkeypatch.setattr("counter.process.threads.POLL_S", math.inf)  # Only notify() can help.
+    progress, is_done = Progress(), mock.Mock(side_effect=[False, True])
+    assert not progress.wait_until(lambda: False, timeout_s=0.01)
     with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(progress.wait_until, arrived.is_set, DEADLINE_S)
-        arrived.set()
+        waiting = pool.submit(progress.wait_until, is_done, 2 * DEADLINE_S)
+        wait_until(lambda: is_done.called)
         progress.notify()
-        assert waiting.result()
+        assert waiting.result(DEADLINE_S)
