@@ -174,6 +174,21 @@ def test_a_restarted_node_does_not_report_its_previous_run(network, trio):
     assert list_problems(restarted) == []
 
 
+def test_a_node_reports_the_id_at_its_address_while_no_peer_can_forget_it(network, disks):
+    """Both nodes crash, and only the second one's file returns, at the first one's address."""
+    first, second = start_cluster(network, 2)
+    network.run(3)
+    network.kill(first.address)
+    network.kill(second.address)
+    moved = network.start(first.address, file=second.release_file(), peer_timeout=30)
+    network.run(15)
+    assert read_fresh(moved).status == 504
+    assert list_problems(moved)
+
+    network.run(20)
+    assert_works(moved)
+
+
 def test_a_late_heartbeat_keeps_a_crashed_holder_only_until_it_is_dead(network, trio):
     assert sell(trio[2]).status == 200
     restarted = restart_with_a_late_heartbeat(network, trio[2], receiver=trio[0])
