@@ -1,6 +1,8 @@
-"""The `check` command."""
+"""The `check` command, and the warnings at the start of a node."""
 
-from counter.commands import check
+import pytest
+
+from counter.commands import check, run
 from tests.helpers import UNREACHABLE
 
 
@@ -26,3 +28,11 @@ def test_check_takes_the_nodes_options_from_the_environment(node, monkeypatch, c
 def test_check_fails_if_no_node_responds(capsys):
     assert check(["--port=1"]) == 1
     assert capsys.readouterr().err.startswith("no response from http://127.0.0.1:1/healthz")
+
+
+@pytest.mark.parametrize("variable", ["COUNTER_TOKEN", "COUNTER_TOKENS"])
+def test_a_node_warns_of_a_variable_that_does_not_protect_it(monkeypatch, caplog, variable):
+    monkeypatch.setattr("counter.process.logs.configure", lambda *_: None)
+    monkeypatch.setenv(variable, "9f86d0")
+    assert run([], serve=lambda _: True) == 0
+    assert variable in caplog.text

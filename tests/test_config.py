@@ -79,6 +79,7 @@ def test_invalid_variable_is_refused_by_name(capsys, monkeypatch, variable, valu
         ("COUNTER_TIMEZONE", "COUNTER_TIME_ZONE"),
         ("COUNTER_DATA_FILE", "COUNTER_DATA"),
         ("COUNTER_keep", "COUNTER_KEEP"),
+        ("COUNTER_DB", None),
     ],
 )
 def test_misspelled_variable_is_matched_with_its_option(typo, meant):
@@ -88,7 +89,6 @@ def test_misspelled_variable_is_matched_with_its_option(typo, meant):
 def test_valid_and_unrelated_variables_are_not_misspellings():
     variables = [
         "COUNTER_DATA",  # spelled correctly
-        "COUNTER_VERSION",  # resembles no option
         "PEER",  # lacks the prefix
         # The client reads these.
         "COUNTER_SERVERS",
