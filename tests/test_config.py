@@ -76,6 +76,7 @@ def test_invalid_variable_is_refused_by_name(capsys, monkeypatch, variable, valu
     "typo, meant",
     [
         ("COUNTER_PEER", "COUNTER_PEERS"),
+        ("COUNTER_SECRET", "COUNTER_SECRET_FILE"),
         ("COUNTER_TIMEZONE", "COUNTER_TIME_ZONE"),
         ("COUNTER_DATA_FILE", "COUNTER_DATA"),
         ("COUNTER_keep", "COUNTER_KEEP"),
