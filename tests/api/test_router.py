@@ -64,6 +64,14 @@ def test_error_says_what_to_send_instead(node, row):
     assert node.get("/counts").json()["counts"] == {}
 
 
+def test_a_read_refuses_parameters_in_its_body(node):
+    response = node.get("/sum", data={"prefix": "acme/"})
+    assert response.status_code == 400
+    assert "put the parameters in the URL" in response.json()["detail"]
+    assert node.get("/sum", json={}).ok
+    assert node.get("/healthz", data="ping").ok
+
+
 def test_allow_header_lists_the_methods(node):
     response = node.options("/count/visits")
     assert response.status_code == 204
