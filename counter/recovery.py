@@ -14,6 +14,7 @@ or would delete some of its history because of a shorter retention (--keep).
 
 import os
 import shutil
+import stat
 import sys
 import threading
 import time
@@ -102,6 +103,9 @@ def _print_backup(path: str) -> Meta:
 
         with backups.scratch_copy(path, beside=path) as (copy, meta), copy.open("rb") as file:
             shutil.copyfileobj(file, output)
+        if stat.S_ISREG(os.fstat(output.fileno()).st_mode):  # A pipe cannot be fsynced.
+            output.flush()
+            os.fsync(output.fileno())
     return meta
 
 

@@ -101,6 +101,27 @@ def test_output_to_a_full_disk_fails_with_one_line(stopped, line):
     assert len(result.stderr.splitlines()) == 1
 
 
+def test_redirected_backup_fails_unless_the_disk_confirms_it(run, running, monkeypatch):
+    sizes = []
+
+    def fsync(descriptor):
+        sizes.append(os.fstat(descriptor).st_size)
+        raise OSError("Disk quota exceeded")
+
+    with open("new.db", "w") as file, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", file)
+        patch.setattr(os, "fsync", fsync)
+        result = run("backup - --data a.db")
+    assert result.status == 1
+    assert "no backup was made: Disk quota exceeded" in result.stderr
+    assert sizes == [os.path.getsize("new.db")]
+
+
+def test_backup_can_go_to_a_pipe(running):
+    result = run_in_process_of_its_own("backup - --data a.db", stdout=subprocess.PIPE)
+    assert result.returncode == 0
+
+
 def test_backup_is_not_written_to_a_terminal(stopped):
     controller, terminal = os.openpty()
     with open(controller, "rb"), open(terminal, "wb") as stdout:
