@@ -19,7 +19,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -284,12 +284,14 @@ def _step(activity: str) -> Iterator[None]:
     """Print `activity` as a progress message if the `with` block takes over SLOW_STEP_S."""
     timer = threading.Timer(SLOW_STEP_S, _say, [f"{activity} ..."])
     timer.name = "slow-step"
-    timer.start()
+    with suppress(RuntimeError):  # At the system's limit on threads, do without the message.
+        timer.start()
     try:
         yield
     finally:
         timer.cancel()
-        timer.join()
+        if timer.is_alive():
+            timer.join()
 
 
 def _say(message: str) -> None:

@@ -81,6 +81,11 @@ def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
     assert messages[0] == "copying and verifying a.db ..."
 
 
+def test_backup_works_at_the_limit_on_threads(run, running, monkeypatch):
+    monkeypatch.setattr(threading.Timer, "start", Mock(side_effect=RuntimeError))
+    assert run("backup new.db --data a.db").status == 0
+
+
 # Standard output
 
 
