@@ -70,6 +70,7 @@ def test_second_restore_keeps_the_file_from_before_the_first(run, monkeypatch, h
     original = Path("a.db").read_bytes()
     assert [run("restore backup.db --data a.db").status for _ in range(2)] == [0, 0]
     assert original in read_files().values()
+    assert {path.stat().st_mode & 0o777 for path in read_files()} == {0o600}
 
 
 def test_damaged_data_file_behind_a_symbolic_link_is_replaced_and_kept(run):
@@ -259,6 +260,31 @@ def test_kill_at_any_step_leaves_either_the_old_counts_or_the_new(run, monkeypat
     assert outcomes == {42, 43}
     [previous_file] = Path(str(step)).glob("before-restore-*/a.db")
     assert count_orders(previous_file) == 43
+
+
+def test_each_step_is_flushed_before_the_next_begins(run, monkeypatch):
+    """Unlike a kill, a power cut may lose any change that has not been flushed."""
+    folder = Path("crashed")
+    leave_journal(folder)
+    data = folder / "a.db"
+    old_inode = data.stat().st_ino
+    flushed = {"untouched": set(), "journal gone": set(), "replaced": set()}
+
+    def record_flush(descriptor):
+        if data.stat().st_ino != old_inode:
+            stage = "replaced"
+        else:
+            stage = "untouched" if (folder / "a.db-journal").exists() else "journal gone"
+        flushed[stage].add(os.fstat(descriptor).st_ino)
+
+    monkeypatch.setattr(os, "fsync", record_flush)
+    assert run(f"restore backup.db --data {data}").status == 0
+
+    [kept] = folder.glob("before-restore-*")
+    for path in data, kept / "a.db", kept / "a.db-journal", kept, folder:
+        assert path.stat().st_ino in flushed["untouched"], path
+    assert folder.stat().st_ino in flushed["journal gone"]
+    assert folder.stat().st_ino in flushed["replaced"]
 
 
 # Root and the files of another user, who could lay traps for root
