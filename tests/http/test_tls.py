@@ -9,9 +9,15 @@ import struct
 import pytest
 import requests
 
+from counter.cluster.protocol import HEARTBEAT
+from counter.cluster.signing import Signer
+from counter.cluster.transport import new_plain_session, post
 from counter.commands import check
+from counter.config import Config
+from counter.errors import PeerRefused
 from tests.certificates import make_authority, make_certificate, openssl
-from tests.helpers import connect, wait_until
+from tests.cluster.fakes import new_message
+from tests.helpers import DEADLINE_S, connect, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -51,6 +57,24 @@ def test_peer_with_a_certificate_from_another_ca_is_not_trusted(start_node, tls_
     wary.verify = tls_options["tls_ca"]
     wait_until(lambda: "CERTIFICATE_VERIFY_FAILED" in wary.get("/readyz").text)
     assert not node.list_active_peers()
+
+
+def test_without_tls_ca_only_public_authorities_are_trusted(start_node, tls_options):
+    node = start_node(**tls_options)
+    config = Config(**tls_options | {"tls_ca": None})
+    options = {"config": config, "signer": Signer(config)}
+    with new_plain_session(config) as session, pytest.raises(PeerRefused, match="VERIFY_FAILED"):
+        post(session, node.address, HEARTBEAT, new_message(), DEADLINE_S, **options)
+
+
+def test_without_tls_ca_a_certificate_must_name_the_peer(start_node, folder):
+    """Anyone can get a certificate from a public authority, for which ca.crt stands here."""
+    make_certificate(folder, "other", hosts="DNS:other.example")
+    node = start_node(tls_cert=str(folder / "other.crt"), tls_key=str(folder / "other.key"))
+    with new_plain_session(node.app.config) as session:
+        session.trust_env = False
+        with pytest.raises(requests.exceptions.SSLError, match="match"):
+            session.get(node.url, verify=str(folder / "ca.crt"), timeout=DEADLINE_S)
 
 
 def test_streams_work_over_tls(start_node, tls_options):

@@ -16,6 +16,12 @@ def test_dashboard_has_a_strict_content_security_policy(node):
     assert nonce not in earlier.text
 
 
+def test_dashboard_forbids_what_default_src_does_not_cover(node):
+    policy = node.get("/", headers={"Accept": "text/html"}).headers["Content-Security-Policy"]
+    for directive in "base-uri", "form-action", "frame-ancestors":
+        assert f"{directive} 'none'" in policy.split("; ")
+
+
 def test_dashboard_refers_to_no_other_site(node):
     page = node.get("/", headers={"Accept": "text/html"}).text
     assert not re.search(r"(src|href)=[\"']?(https?:)?//", page)

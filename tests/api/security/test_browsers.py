@@ -30,6 +30,11 @@ def test_loopback_node_accepts_only_local_host_names(node, host, status):
     assert node.get("/count", headers={"Host": host}).status_code == status
 
 
+def test_a_page_cannot_pose_as_a_peer(node):
+    """Without --secret-file, a page could sign its messages."""
+    assert node.post("/internal/sync", headers={"Host": "evil.example"}).status_code == 421
+
+
 def test_allowed_and_advertised_host_names_are_accepted(start_node):
     node = start_node(allow_host=("counter.example",), advertise="box1.example:8080")
     for host in (
