@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from counter.config import SECTIONS, Config, find_misspelled_variables, parse_arguments
+from counter.config import SECTIONS, Config, find_unknown_variables, parse_arguments
 from counter.process.system import split_address
 
 
@@ -84,7 +84,7 @@ def test_invalid_variable_is_refused_by_name(capsys, monkeypatch, variable, valu
     ],
 )
 def test_misspelled_variable_is_matched_with_its_option(typo, meant):
-    assert find_misspelled_variables([typo]) == {typo: meant}
+    assert find_unknown_variables([typo]) == {typo: meant}
 
 
 def test_valid_and_unrelated_variables_are_not_misspellings():
@@ -102,7 +102,7 @@ def test_valid_and_unrelated_variables_are_not_misspellings():
         "COUNTER_PEERS_SERVICE_HOST",
         "COUNTER_DATA_SERVICE_PORT_HTTP",
     ]
-    assert find_misspelled_variables(variables) == {}
+    assert find_unknown_variables(variables) == {}
 
 
 def test_the_service_link_of_kubernetes_is_not_a_port(monkeypatch):
