@@ -30,9 +30,27 @@ def test_check_fails_if_no_node_responds(capsys):
     assert capsys.readouterr().err.startswith("no response from http://127.0.0.1:1/healthz")
 
 
-@pytest.mark.parametrize("variable", ["COUNTER_TOKEN", "COUNTER_TOKENS"])
-def test_a_node_warns_of_a_variable_that_does_not_protect_it(monkeypatch, caplog, variable):
+@pytest.fixture
+def read_startup_log(monkeypatch, caplog):
+    """A function that returns what a node with the given arguments logs before it serves."""
     monkeypatch.setattr("counter.process.logs.configure", lambda *_: None)
+
+    def read(*arguments):
+        assert run(list(arguments), serve=lambda _: True) == 0
+        return caplog.text
+
+    return read
+
+
+@pytest.mark.parametrize("variable", ["COUNTER_TOKEN", "COUNTER_TOKENS"])
+def test_a_node_warns_of_a_variable_that_does_not_protect_it(
+    monkeypatch, read_startup_log, variable
+):
     monkeypatch.setenv(variable, "9f86d0")
-    assert run([], serve=lambda _: True) == 0
-    assert variable in caplog.text
+    assert variable in read_startup_log()
+
+
+def test_a_node_warns_of_a_star_in_a_keep_rule(read_startup_log):
+    log = read_startup_log("--keep=views/*@1d=800", "--keep=billing/@1d=800")
+    assert "the * in --keep views/*@1d=800 is taken literally" in log
+    assert "billing/" not in log
