@@ -29,6 +29,28 @@ def run_script(name, program, responses):
     return result, Path("calls").read_text()
 
 
+def download_backup(sync):
+    """Run kubernetes/backup, with a shell command in place of `sync`. The pod sends a.db."""
+    line = f'kubectl() {{ cat a.db; }}; sync() {{ {sync}; }}; export -f kubectl sync; "$0" new.db'
+    script = PROGRAM.parent / "deploy/kubernetes/backup"
+    return subprocess.run(["bash", "-c", line, script], capture_output=True, text=True)
+
+
+def test_kubernetes_fsyncs_a_backup_and_then_its_folder(stopped):
+    result = download_backup(sync='echo "$1"')
+    assert result.returncode == 0
+    download, folder = result.stdout.splitlines()
+    assert download.startswith("new.db.")
+    assert folder == "."
+
+
+def test_kubernetes_discards_a_backup_that_cannot_be_fsynced(stopped):
+    result = download_backup(sync="false")
+    assert result.returncode == 1
+    assert "no backup was made" in result.stderr
+    assert not list(Path().glob("new.db*"))
+
+
 def test_kubernetes_restores_a_claim_that_has_no_label():
     result, _ = run_script("kubernetes/restore", "kubectl", KUBERNETES)
     restored = [line for line in result.stdout.splitlines() if line.startswith("Restoring")]
