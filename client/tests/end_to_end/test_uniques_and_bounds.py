@@ -5,6 +5,8 @@ import json
 import pytest
 from counter_client import OutOfBounds
 
+from tests import helpers
+
 
 def test_members_count_once_and_totals_are_unions(counters):
     assert counters.add_member("members/a@12mo:unique", "alice") == 1
@@ -13,6 +15,15 @@ def test_members_count_once_and_totals_are_unions(counters):
     assert (total, total.exact) == (2, True)
     assert counters.top("members/", by=1, last=2) == [("members/*@12mo:unique", 2)]
     assert [row.amount for row in counters.rows(match="members/b")] == [2]
+
+
+def test_a_total_is_read_without_counting_each_window(connect, monkeypatch, one_round):
+    monkeypatch.setattr("counter.crdt.uniques.Uniques.by_window", None)
+    with helpers.run_node() as node:
+        counters = connect(node.url)
+        counters.add_member("users@24h:unique", "alice")
+        total = counters.count("users@24h:unique", last=2)
+    assert (total, total.exact) == (1, True)
 
 
 def test_the_buffer_takes_members_and_a_large_count_says_that_it_is_an_estimate(counters, run):
