@@ -14,6 +14,7 @@ import contextlib
 import contextvars
 import copy
 import enum
+import inspect
 import itertools
 import logging
 import time
@@ -21,7 +22,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
-from functools import partial, wraps
+from functools import partial, update_wrapper
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
@@ -82,7 +83,7 @@ def async_read(
         function = partial(method, self.blocking, *args, **kwargs)
         return await asyncio.wrap_future(self._dispatcher.get().submit(function, kwargs, workload))
 
-    return wraps(method)(read)
+    return copy_metadata(method, read)
 
 
 def async_write(
@@ -104,7 +105,7 @@ def async_write(
             raise
         return future.result()
 
-    return wraps(method)(write)
+    return copy_metadata(method, write)
 
 
 def async_iterator(
@@ -129,7 +130,15 @@ def async_iterator(
             if len(batch) < batch_size:
                 return
 
-    return wraps(method)(iterate)
+    return copy_metadata(method, iterate)
+
+
+def copy_metadata(method: Callable[..., object], wrapper: Callable[P, T]) -> Callable[P, T]:
+    """Like `functools.wraps`, but without `__wrapped__`, which makes mocks synchronous."""
+    update_wrapper(wrapper, method)
+    del wrapper.__dict__["__wrapped__"]
+    wrapper.__dict__["__signature__"] = inspect.signature(method)
+    return wrapper
 
 
 def copy_containers(value: Any) -> Any:

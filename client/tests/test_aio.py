@@ -52,6 +52,7 @@ def test_every_public_method_has_an_async_version(blocking, async_class):
         if name.startswith("_"):
             continue
         other = getattr(async_class, "aclose" if name == "close" else name)
+        other = inspect.unwrap(other)  # AsyncMock(spec=...) does this to find the async methods.
         signature = inspect.signature(method)
         assert inspect.signature(other).parameters == signature.parameters
         assert other.__doc__ == method.__doc__ or name in ("buffer", "close", "watch")
