@@ -19,7 +19,15 @@ import itertools
 import logging
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    MappingView,
+)
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial, update_wrapper
@@ -142,11 +150,16 @@ def copy_metadata(method: Callable[..., object], wrapper: Callable[P, T]) -> Cal
 
 
 def copy_containers(value: Any) -> Any:
-    """Copy a list or a set, or a mapping and the containers in it. Leave other values alone."""
+    """Copy a list, a set or a view, or a mapping and the containers in it.
+
+    An iterator is left alone, because reading it may block, as with a database's cursor.
+    """
     if isinstance(value, Mapping):
         return {key: copy_containers(item) for key, item in value.items()}
     if isinstance(value, list | set | deque):
         return copy.copy(value)
+    if isinstance(value, MappingView) and isinstance(value, Iterable):
+        return list(value)
     return value
 
 

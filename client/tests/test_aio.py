@@ -17,7 +17,7 @@ from counter_client import Counters, MayHaveCounted, Meter, OutOfBounds, Refused
 from counter_client.aio import AsyncCounters, AsyncMeter
 from counter_client.node import Node
 from counter_client.offload import THREADS_PER_POOL
-from counter_client.values import NO_KEY
+from counter_client.values import NO_KEY, Row
 from scripted_node import COUNTED, GENEROUS_TIMEOUTS, HANG, response
 
 from tests.helpers import wait_until
@@ -227,6 +227,32 @@ def test_changing_an_argument_does_not_change_a_queued_write(scripted_node, mapp
 
     asyncio.run(main())
     assert {each.body for each in node.requests} == {b'{"x": 1, "users@1d:unique": ["alice"]}'}
+
+
+def test_a_generator_of_rows_does_not_block_the_event_loop(scripted_node):
+    def query_database():
+        assert threading.current_thread() is not threading.main_thread()
+        yield Row("x", None, 1)
+
+    async def main():
+        async with connect(scripted_node(COUNTED)) as counters:
+            await counters.write_rows(query_database())
+
+    asyncio.run(main())
+
+
+def test_clearing_a_dict_does_not_empty_a_queued_write_of_its_rows(scripted_node):
+    node = scripted_node(release := threading.Event())
+    rows = {"x": Row("x", None, 1)}
+
+    async def main():
+        async with connect(node) as counters:
+            await start_and_cancel(counters.write_rows(rows.values()) for _ in range(MANY))
+            rows.clear()
+            release.set()
+
+    asyncio.run(main())
+    assert [each.body for each in node.requests] == [b'{"x": 1}'] * MANY
 
 
 def test_a_write_that_fails_for_lack_of_a_thread_is_not_sent_later(scripted_node):
