@@ -97,6 +97,13 @@ def test_one_window_is_set_after_a_confirmation(page, site, axe):
     assert site.count("views/home@1d?at=2026-12-09") == 1000
 
 
+def test_decimal_comma_is_refused(page, node):
+    page.open(node)
+    page.click(".set")
+    page.find("dialog input").send_keys("12,50")
+    assert page.find("dialog input").get_property("validationMessage")
+
+
 def test_counter_is_deleted_after_a_confirmation(page, site):
     page.open(site, "counter=views/home@1d")
     page.click(".delete")
