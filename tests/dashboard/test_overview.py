@@ -148,6 +148,12 @@ def test_filter_finds_a_name_as_its_tile_lists_it(page, node):
     assert page.read_totals() == {"bolts": "4"}
 
 
+def test_names_that_begin_with_a_slash_have_a_title(page, node):
+    node.post("/increments", json={"/home": 1, "/about": 2})
+    page.open(node)
+    assert page.read_totals() == {"/": "3"}
+
+
 def test_tab_key_starts_at_the_top_of_a_new_page(page, node):
     node.post("/increments", json={"credit/acme": 10, "credit/bolt": 5})
     page.open(node, "match=credit/*")
