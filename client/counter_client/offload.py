@@ -23,10 +23,12 @@ from collections.abc import (
     AsyncIterator,
     Callable,
     Coroutine,
+    ItemsView,
     Iterable,
     Iterator,
+    KeysView,
     Mapping,
-    MappingView,
+    ValuesView,
 )
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -142,7 +144,11 @@ def async_iterator(
 
 
 def copy_metadata(method: Callable[..., object], wrapper: Callable[P, T]) -> Callable[P, T]:
-    """Like `functools.wraps`, but without `__wrapped__`, which makes mocks synchronous."""
+    """Give `wrapper` the name, docstring and signature of the blocking `method`.
+
+    `functools.wraps` would also set `__wrapped__`. In recent Pythons, unittest.mock follows that
+    attribute to the blocking method, and then creates a mock that cannot be awaited.
+    """
     update_wrapper(wrapper, method)
     del wrapper.__dict__["__wrapped__"]
     wrapper.__dict__["__signature__"] = inspect.signature(method)
@@ -150,7 +156,7 @@ def copy_metadata(method: Callable[..., object], wrapper: Callable[P, T]) -> Cal
 
 
 def copy_containers(value: Any) -> Any:
-    """Copy a list, a set or a view, or a mapping and the containers in it.
+    """Copy a list, a set or a dictionary view, or a mapping and the containers in it.
 
     An iterator is left alone, because reading it may block, as with a database's cursor.
     """
@@ -158,7 +164,7 @@ def copy_containers(value: Any) -> Any:
         return {key: copy_containers(item) for key, item in value.items()}
     if isinstance(value, list | set | deque):
         return copy.copy(value)
-    if isinstance(value, MappingView) and isinstance(value, Iterable):
+    if isinstance(value, KeysView | ValuesView | ItemsView):
         return list(value)
     return value
 
