@@ -120,7 +120,8 @@ function createFigures({total, comparison}) {
 
 /** Return text such as "unique, estimated" or "total, counted per hour". */
 function describeKind({group, total, isRateLimit, isListOnly}) {
-  if (isRateLimit) return "right now";
+  // A sliding limit also counts the previous window, so it may refuse a caller who is not listed.
+  if (isRateLimit) return `current window: ${formatRange(total)}`;
 
   const words = [];
   if (group.isUnique) {

@@ -1,5 +1,7 @@
 """The dashboard with rate limits, which overlap and keep no history."""
 
+import re
+
 import pytest
 
 pytestmark = pytest.mark.heavy
@@ -28,6 +30,13 @@ def test_limits_list_their_current_window_whatever_the_period(page, node, period
         "requests per hour": [["team/7", "3"], ["user/al", "2"]],
     }
     assert page.read_all(".total, .chart, .notes, #period") == []
+
+
+def test_a_limit_names_the_window_that_it_shows(page, node, axe):
+    page.open(node, "filter=requests")
+    [label] = page.read_all(".tile .title small")
+    assert re.fullmatch(r"current window: 15 Dec 2026, 12:00\W+13:00", label)
+    page.check_layouts(axe)
 
 
 def test_one_limit_can_be_reset(page, node):
