@@ -2,8 +2,9 @@
 
 listings.py      The handlers, and the parameters that they accept. Start here.
 criteria.py      Which counters a report asks for, by name and period.
-selection.py     Copying those counters, some at a time.
-coverage.py      The checks that no window of the period is missing.
+scanner.py       Finding those counters, a chunk of names at a time.
+time_ranges.py   Which windows a report reads, and the checks that none has expired.
+reading.py       Copying the counters: one by one, as a sum, or in groups.
 groups.py        ?match and ?by
 export.py        ?format=csv
 named_counts.py  ?name

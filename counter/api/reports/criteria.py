@@ -16,7 +16,7 @@ from counter.api.periods import Period, parse_period
 from counter.api.reports import groups
 from counter.api.router import Request
 from counter.errors import Invalid
-from counter.model.names import NO_SUFFIX, PLAIN, SUFFIX, Suffix, parse_suffix
+from counter.model.names import NO_SUFFIX, SUFFIX, Suffix, has_windows, parse_suffix, suffix_of
 from counter.model.windows import Calendar
 
 
@@ -24,8 +24,8 @@ from counter.model.windows import Calendar
 class Criteria:
     """The conditions that a counter's name must meet for the counter to be in a report.
 
-    Only names are tested here. A listing learns the values later, in _totals() in listings.py, so a
-    filter on values belongs there.
+    Only names are tested here. A filter on values belongs in _totals() in listings.py; see also the
+    note on `limit` in read_listing() in reading.py.
 
     Attributes:
         prefix: The text of ?prefix, or of ?match up to its first *. It may be empty.
@@ -44,13 +44,13 @@ class Criteria:
     period: Period | None
     group_of: groups.GroupOf | None
 
-    def matches(self, counter: str, suffix: Suffix) -> bool:
+    def matches(self, counter: str) -> bool:
         """Return whether a counter matches, given that it is under one of `readable_prefixes`."""
-        if self.suffix and self.suffix != suffix:
+        if self.pattern and not self.pattern.fullmatch(counter):
             return False
-        if self.period and suffix.width is PLAIN:
-            return False
-        return self.pattern is None or self.pattern.fullmatch(counter) is not None
+        if self.suffix:
+            return suffix_of(counter) == self.suffix
+        return self.period is None or has_windows(counter)
 
 
 def parse_criteria(request: Request, calendar: Calendar) -> Criteria:

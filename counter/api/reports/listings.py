@@ -5,25 +5,23 @@
     GET /counts?prefix=views/&format=csv            every window of every counter; see export.py
     GET /sum?prefix=views/&last=7                   the sum of the counters, window by window
 
-A report may match every counter on the node, so it does not copy them all at once. A Selection
-(selection.py) yields a Snapshot of each counter in turn, and the handler keeps only what it needs,
-such as the largest totals so far.
+A report may match every counter on the node, so it does not copy them all at once. reading.py
+yields a Snapshot of each in turn, and the handler keeps only what it needs, such as the top ten.
 """
 
 import heapq
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from operator import itemgetter
 
 from counter.api import readiness
 from counter.api.accuracy import describe_accuracy
 from counter.api.reads import COUNT_PARAMETERS, list_windows
-from counter.api.reports import export, named_counts
-from counter.api.reports.selection import Selection
+from counter.api.reports import export, named_counts, reading
+from counter.api.reports.scanner import Report, begin_report, find_all_matches
 from counter.api.router import Request
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
-from counter.model.names import PLAIN, parse_name
+from counter.model.names import PLAIN, parse_name, suffixes_of
 from counter.node.node import Node
 from counter.store.snapshots import Snapshot
 
@@ -54,8 +52,8 @@ def list_counts(node: Node, request: Request) -> Response:
 
 def sum_counts(node: Node, request: Request) -> Response:
     """GET /sum: add up the counters that match, window by window."""
-    selection = Selection(node, request)
-    whole = selection.read_sum()
+    report = begin_report(node, request)
+    whole = reading.read_sum(report)
 
     fields: dict[str, object] = {"total": 0, "counters": 0, "windows": []}
     if whole is not None:
@@ -65,7 +63,7 @@ def sum_counts(node: Node, request: Request) -> Response:
         fields.update(
             total=total, counters=whole.counter_count, **describe_accuracy({whole.counter: total})
         )
-    return json_response({**fields, **selection.completeness})
+    return json_response({**fields, **report.completeness})
 
 
 def _list_by_name(node: Node, request: Request, limit: int) -> Response:
@@ -76,12 +74,12 @@ def _list_by_name(node: Node, request: Request, limit: int) -> Response:
         start = parse_name(start).counter  # Counters are sorted by their canonical names.
 
     # Read one counter more than the limit. If it exists, its name is where the next page starts.
-    selection = Selection(node, request)
-    page = dict(islice(_totals(selection.read(start, limit + 1), selection), limit + 1))
+    report = begin_report(node, request)
+    page = dict(_totals(reading.read_listing(report, start, limit + 1)))
     next_name = None
     if len(page) > limit:
         next_name, _ = page.popitem()
-    return _page_response(page, selection, next_name=next_name)
+    return _page_response(page, report, next_name=next_name)
 
 
 def _list_largest(node: Node, request: Request, limit: int) -> Response:
@@ -90,9 +88,9 @@ def _list_largest(node: Node, request: Request, limit: int) -> Response:
             "`start` requires order=name, since values change between pages; raise `limit` instead"
         )
 
-    selection = Selection(node, request)
-    largest = heapq.nlargest(limit, _totals(selection.read(), selection), key=itemgetter(1))
-    return _page_response(dict(largest), selection, next_name=None)
+    report = begin_report(node, request)
+    largest = heapq.nlargest(limit, _totals(reading.read_listing(report)), key=itemgetter(1))
+    return _page_response(dict(largest), report, next_name=None)
 
 
 def _export_csv(node: Node, request: Request) -> Response:
@@ -100,28 +98,20 @@ def _export_csv(node: Node, request: Request) -> Response:
         raise Invalid("CSV has every match in name order: omit start, limit and order")
     readiness.require_joined(node)  # CSV has no field to warn that the node is still joining.
 
-    selection = Selection(node, request, is_export=True)
-    has_estimates = any(suffix.kind.has_estimates for suffix in selection.coverage.suffixes)
-    rows = export.format_rows(selection.read(), node.store.calendar, has_exact_column=has_estimates)
+    report = begin_report(node, request, is_export=True)
+    matches = find_all_matches(report)
+    has_estimates = any(suffix.kind.has_estimates for suffix in suffixes_of(report.pace(matches)))
+    snapshots = reading.read_export(report, matches)
+    rows = export.format_rows(snapshots, node.store.calendar, has_exact_column=has_estimates)
     return export.csv_response(rows, request.http.version)
 
 
-def _totals(snapshots: Iterable[Snapshot], selection: Selection) -> Iterator[tuple[str, int]]:
-    """Yield each counter's name and current count.
-
-    If the report has a period, yield the period's total instead, and skip the counters that have no
-    writes in the period.
-    """
+def _totals(snapshots: Iterable[Snapshot]) -> Iterator[tuple[str, int]]:
+    """Yield each counter's name, and its current count or its total over the report's period."""
     for snapshot in snapshots:
-        total = snapshot.total(snapshot.windows)
-        if total is not None or selection.criteria.period is None:
-            yield snapshot.counter, total or 0
+        yield snapshot.counter, snapshot.total(snapshot.windows) or 0
 
 
-def _page_response(
-    counts: dict[str, int], selection: Selection, *, next_name: str | None
-) -> Response:
+def _page_response(counts: dict[str, int], report: Report, *, next_name: str | None) -> Response:
     accuracy = describe_accuracy(counts)
-    return json_response(
-        {"counts": counts, "next": next_name, **accuracy, **selection.completeness}
-    )
+    return json_response({"counts": counts, "next": next_name, **accuracy, **report.completeness})

@@ -6,7 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from counter.api.reports import selection
+from counter.api import long_requests
+from counter.api.reports import scanner
 from counter.cluster.mutex import Mutex
 from tests.api.callers import bearer
 from tests.helpers import DEADLINE_S, Client, apply, connect, get_problem, wait_until
@@ -54,8 +55,8 @@ def test_a_flood_takes_only_the_callers_share(node, line, token, share, monkeypa
 def test_large_reports_take_only_the_callers_share(node, monkeypatch):
     may_go_on = threading.Event()
     pause = Mock(side_effect=lambda _seconds: may_go_on.wait(DEADLINE_S))
-    monkeypatch.setattr(selection, "time", Mock(sleep=pause))
-    monkeypatch.setattr(selection, "COUNTERS_PER_PAGE", 1)
+    monkeypatch.setattr(long_requests, "time", Mock(sleep=pause))
+    monkeypatch.setattr(scanner, "NAMES_PER_CHUNK", 1)
     apply(node.app.store, {"acme/a": 1, "acme/b": 1, "acme/c": 1})
 
     head = b"GET /sum HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer acme\r\n\r\n"
@@ -66,9 +67,9 @@ def test_large_reports_take_only_the_callers_share(node, monkeypatch):
         wait_until(lambda: len(pause.call_args_list) == 9)
 
         assert get_problem(node.get("/sum", headers=bearer("acme"))) == (503, "connections-full")
-        assert node.get("/sum?prefix=acme/a", headers=bearer("acme")).ok, "it has only one page"
+        assert node.get("/sum?prefix=acme/a", headers=bearer("acme")).ok, "it has only one chunk"
 
-        may_go_on.set()  # The nine reports keep their places for their third pages.
+        may_go_on.set()  # The nine reports keep their places for their third chunks.
         assert [connection.recv(12) for connection in connections] == [b"HTTP/1.1 200"] * 9
 
 

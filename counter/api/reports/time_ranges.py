@@ -1,0 +1,196 @@
+"""Decides which windows a report reads, and makes the report fail if any of them has expired.
+
+Suppose that views/a@1d keeps 400 days, whereas views/b@1d kept only 30 and has expired altogether.
+A sum of views/ over 90 days would silently omit views/b. So a period must pass two checks:
+
+    1. It is within the retention (--keep) of every matching counter.
+    2. It does not begin before a *cutoff* for the prefix. A cutoff is a low-water mark that expiry
+       leaves behind (see crdt/cutoffs.py), so it also covers counters that no longer exist.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple, Protocol
+
+from counter.api import readiness
+from counter.api.periods import Period
+from counter.api.reports.scanner import Report, find_all_matches, find_first_matches
+from counter.crdt.cutoffs import CLOCK_ADVICE, EXPIRED_ADVICE, window_expired
+from counter.errors import Invalid
+from counter.model.names import NO_SUFFIX, Suffix, has_windows, suffix_of, suffixes_of
+from counter.model.retention import MAX_KEEP, windows_to_keep
+from counter.model.windows import MAX_TIME
+from counter.store.snapshots import Snapshot, View
+
+
+class TimeRange(Protocol):
+    """The windows that a report reads. The methods are called with the store's lock held."""
+
+    def includes(self, view: View, counter: str) -> bool:
+        """Return whether a matching counter belongs in the report."""
+
+    def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
+        """Return one snapshot called `name` that sums these included counters."""
+
+    def check(self, matches: list[str]) -> None:
+        """Raise Rejected if the copies of a chunk may be wrong, as when windows have expired.
+
+        Pass even the matches that were not included: expiry can make a counter look idle.
+        """
+
+
+def choose(report: Report, matches: list[str]) -> TimeRange:
+    """Return the time range of a report with these matches. Raises Rejected."""
+    _check_clock(report, matches)
+    if report.criteria.period:
+        return _resolve_period(report, report.criteria.period, matches)
+    return FullHistory(report) if report.is_export else CurrentWindow(report)
+
+
+def choose_for_scan(report: Report, start: str, limit: int) -> TimeRange:
+    """Like choose(), for a report that is about to scan for `limit` counters from `start` on."""
+    if report.criteria.period is None:
+        return CurrentWindow(report)
+    if report.request.query.get("last") == "all":  # This depends on every match's retention.
+        return choose(report, find_all_matches(report))
+
+    # Other periods need only a width, but looking at several matches reveals mixed widths early.
+    matches = find_first_matches(report, start, limit)
+    if start and not matches:  # The page is empty, so take the width from an earlier one.
+        matches = find_first_matches(report, start="", limit=1)
+    return choose(report, matches)
+
+
+class FixedPeriod(NamedTuple):
+    """The windows of a period such as ?last=7. Counters with no writes in them are left out."""
+
+    report: Report
+    suffix: Suffix
+    windows: range
+
+    def includes(self, view: View, counter: str) -> bool:
+        return view.is_written(counter, self.windows)
+
+    def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
+        return view.copy(name, self.suffix, counters, self.windows)
+
+    def check(self, matches: list[str]) -> None:
+        # An export checks the clock only up front. With short windows such as @1s, the one in which
+        # a slow export began may expire, which would look like a clock that was set back.
+        if not self.report.is_export:
+            _check_clock(self.report, matches)
+        require_one_suffix({self.suffix} | suffixes_of(matches))
+        kept = _kept_by_all(self.report, self.suffix, matches)
+        if self.windows.start < kept.start:
+            raise window_expired(self.report.store.calendar, self.suffix, kept.start)
+
+
+class CurrentWindow(NamedTuple):
+    """Each counter's current window, which a sum or a listing reads if it has no period."""
+
+    report: Report
+
+    def includes(self, view: View, counter: str) -> bool:
+        return view.has_counter(counter)
+
+    def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
+        suffix = suffix_of(name)
+        current = self.report.store.calendar.window_at(suffix.width, self.report.now)
+        return view.copy(name, suffix, counters, range(current, current + 1))
+
+    def check(self, matches: list[str]) -> None:
+        _check_clock(self.report, matches)
+
+
+class FullHistory(NamedTuple):
+    """Every window that has not expired, which a CSV export reads if it has no period."""
+
+    report: Report
+
+    def includes(self, view: View, counter: str) -> bool:
+        return view.has_counter(counter)
+
+    def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
+        cutoffs, suffix = self.report.store.cutoffs, suffix_of(name)
+        starts = [cutoffs.kept(counter, suffix, self.report.now).start for counter in counters]
+        if self.report.criteria.group_of:
+            # A counter of this group may have expired altogether. The sums before the cutoff would
+            # then be too low, so leave those windows out.
+            prefix, _, _ = name.partition("*")
+            starts.append(cutoffs.first_intact(prefix, suffix))
+        # Future windows are included, since a client's clock may be ahead.
+        return view.copy(name, suffix, counters, range(max(starts), MAX_TIME))
+
+    def check(self, matches: list[str]) -> None:
+        """Do nothing, since copy() leaves out the windows that have expired."""
+
+
+class NoWindows:
+    """A period whose windows have no known width, because nothing matched and there is no ?window.
+
+    The report stays empty, even if a matching counter is created meanwhile.
+    """
+
+    def includes(self, view: View, counter: str) -> bool:
+        return False
+
+    def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
+        return view.copy(name, NO_SUFFIX, counters, windows=range(0))
+
+    def check(self, matches: list[str]) -> None:
+        """Do nothing, since no window is read."""
+
+
+def _resolve_period(report: Report, period: Period, matches: list[str]) -> TimeRange:
+    """Convert a period to windows of the matches' width, or else of the width in ?window."""
+    if matches:
+        suffix = require_one_suffix(suffixes_of(report.pace(matches)))
+        kept = _kept_by_all(report, suffix, report.pace(matches))
+    elif report.criteria.suffix:
+        suffix = report.criteria.suffix
+        kept = _kept_by_all(report, suffix, report.criteria.readable_prefixes)
+    else:
+        _require_kept_for_every_suffix(report, period)
+        return NoWindows()
+    return FixedPeriod(report, suffix, period.windows(suffix, kept))
+
+
+def require_one_suffix(suffixes: set[Suffix]) -> Suffix:
+    """Return the only suffix in a set. Raises Invalid if there are several."""
+    if len(suffixes) > 1:
+        choices = " or window=".join(sorted(suffix.text for suffix in suffixes))
+        raise Invalid(f"several kinds of counter match; add window={choices}")
+    return next(iter(suffixes))
+
+
+def _check_clock(report: Report, matches: list[str]) -> None:
+    """Raise Rejected if this node's clock cannot be trusted to find the current windows."""
+    if any(map(has_windows, matches)):
+        readiness.require_clock(report.node)
+
+    # The window in which the report began can be before a cutoff: a clock may have been set back,
+    # or the window may have expired during the report.
+    store, criteria = report.store, report.criteria
+    for suffix in [criteria.suffix] if criteria.suffix else store.cutoffs.suffixes():
+        first_intact = store.cutoffs.first_intact(criteria.prefix, suffix)
+        if store.calendar.window_at(suffix.width, report.now) < first_intact:
+            raise window_expired(store.calendar, suffix, first_intact, CLOCK_ADVICE)
+
+
+def _require_kept_for_every_suffix(report: Report, period: Period) -> None:
+    """Raise Rejected if a report may be empty only because its counters have expired."""
+    store, prefixes = report.store, report.criteria.readable_prefixes
+    for suffix in sorted(store.cutoffs.suffixes()):
+        has_lost_windows = any(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
+        kept = _kept_by_all(report, suffix, prefixes)
+        if has_lost_windows and period.first_window(suffix, kept) < kept.start:
+            advice = f"{EXPIRED_ADVICE}. For counters of another width, add window=WIDTH"
+            raise window_expired(store.calendar, suffix, kept.start, advice)
+
+
+def _kept_by_all(report: Report, suffix: Suffix, names: Iterable[str]) -> range:
+    """Return the windows that pass the module's two checks. `names` are counters or prefixes."""
+    store, prefixes = report.store, report.criteria.readable_prefixes
+    keeps = {windows_to_keep(store.cutoffs.policy, name, suffix) for name in names}
+    cutoff = max(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
+    current = store.calendar.window_at(suffix.width, report.now)
+    return range(max(current - min(keeps, default=MAX_KEEP), cutoff), current + 1)
