@@ -103,7 +103,7 @@ def test_first_day_is_not_compared_with_an_empty_past(page, noon, node):
 
 
 def test_period_is_cut_to_the_shortest_of_several_keep_rules(page, start_at, monkeypatch):
-    monkeypatch.setattr("counter.api.reports.scanner.NAMES_PER_CHUNK", 1)
+    monkeypatch.setattr("counter.api.reports.report.NAMES_PER_CHUNK", 1)
     node = start_at("2026-12-15T12:00+00:00", keep=["a/1@1d=40", "a/2@1d=30", "a/3@1d=20"])
     for name in "a/1@1d", "a/2@1d", "a/3@1d":
         count(node, name, {"2026-11-26": 1})

@@ -2,7 +2,8 @@
 
 listings.py      The handlers, and the parameters that they accept. Start here.
 criteria.py      Which counters a report asks for, by name and period.
-scanner.py       Finding those counters, a chunk of names at a time.
+report.py        What stays fixed during one report, and the pauses that let writes run.
+scanner.py       Finding the counters, a chunk of names at a time.
 time_ranges.py   Which windows a report reads, and the checks that none has expired.
 reading.py       Copying the counters: one by one, as a sum, or in groups.
 groups.py        ?match and ?by

@@ -17,7 +17,8 @@ from counter.api import readiness
 from counter.api.accuracy import describe_accuracy
 from counter.api.reads import COUNT_PARAMETERS, list_windows
 from counter.api.reports import export, named_counts, reading
-from counter.api.reports.scanner import Report, begin_report, find_all_matches
+from counter.api.reports.report import Report, begin_report
+from counter.api.reports.scanner import find_all_matches
 from counter.api.router import Request
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response

@@ -12,7 +12,8 @@ from itertools import chain, groupby, islice
 
 from counter.api.reports import time_ranges
 from counter.api.reports.groups import GroupOf, group_by_suffix
-from counter.api.reports.scanner import Report, Scanner, find_all_matches
+from counter.api.reports.report import Report
+from counter.api.reports.scanner import Scanner, find_all_matches
 from counter.api.reports.time_ranges import TimeRange, require_one_suffix
 from counter.store.snapshots import Snapshot, View
 
@@ -114,7 +115,7 @@ def _look_up_parts(
     """Yield the parts of each chunk of `matches`."""
     for first in range(0, len(matches), report.chunk_size):
         counters = matches[first : first + report.chunk_size]
-        report.pause()
+        report.pause_or_abort()
         with report.store.snapshots.view() as view:
             parts = _copy_parts(view, time_range, group_of, counters)
         yield parts

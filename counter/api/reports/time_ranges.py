@@ -13,7 +13,8 @@ from typing import NamedTuple, Protocol
 
 from counter.api import readiness
 from counter.api.periods import Period
-from counter.api.reports.scanner import Report, find_all_matches, find_first_matches
+from counter.api.reports.report import Report
+from counter.api.reports.scanner import find_all_matches, find_first_matches
 from counter.crdt.cutoffs import CLOCK_ADVICE, EXPIRED_ADVICE, window_expired
 from counter.errors import Invalid
 from counter.model.names import NO_SUFFIX, Suffix, has_windows, suffix_of, suffixes_of

@@ -6,8 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from counter.api import long_requests
-from counter.api.reports import scanner
+from counter.api.reports import report
 from counter.cluster.mutex import Mutex
 from tests.api.callers import bearer
 from tests.helpers import DEADLINE_S, Client, apply, connect, get_problem, wait_until
@@ -55,8 +54,8 @@ def test_a_flood_takes_only_the_callers_share(node, line, token, share, monkeypa
 def test_large_reports_take_only_the_callers_share(node, monkeypatch):
     may_go_on = threading.Event()
     pause = Mock(side_effect=lambda _seconds: may_go_on.wait(DEADLINE_S))
-    monkeypatch.setattr(long_requests, "time", Mock(sleep=pause))
-    monkeypatch.setattr(scanner, "NAMES_PER_CHUNK", 1)
+    monkeypatch.setattr(report, "time", Mock(sleep=pause))
+    monkeypatch.setattr(report, "NAMES_PER_CHUNK", 1)
     apply(node.app.store, {"acme/a": 1, "acme/b": 1, "acme/c": 1})
 
     head = b"GET /sum HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer acme\r\n\r\n"
