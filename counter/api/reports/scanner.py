@@ -14,7 +14,7 @@ from counter.store.snapshots import View
 
 
 class Scanner:
-    """A cursor over the names that match a report, in sorted order from `start` on."""
+    """A cursor over the names under a report's prefix, in sorted order from `start` on."""
 
     def __init__(self, report: Report, start: str = "") -> None:
         self.has_more = True
@@ -24,26 +24,31 @@ class Scanner:
 
     @contextmanager
     def next_chunk(self) -> Iterator[tuple[View, Iterator[str]]]:
-        """Hold the store's lock, and provide a view of the store and the next chunk's matches.
+        """Hold the store's lock, and provide a view of the store and the next chunk's names.
 
         Both read the live store, so they are valid only under the lock, inside the `with` block.
+        The cursor advances only as far as the block has consumed the names, so any that it leaves
+        unread begin the next chunk.
         """
         report = self._report
-        if self._cursor != self._start:
+        is_first_chunk = self._cursor == self._start
+        if not is_first_chunk:
             report.pause_or_abort()
         with report.store.snapshots.view() as view:
             names = view.list_counters(report.criteria.readable_prefixes, self._cursor)
-            yield view, filter(report.criteria.matches, islice(names, report.chunk_size))
+            yield view, islice(names, report.chunk_size)
             self._cursor = next(names, "")
             self.has_more = bool(self._cursor)
 
 
 def find_all_matches(report: Report) -> list[str]:
+    """Return the name of every counter that meets the report's criteria, in sorted order."""
     scanner = Scanner(report)
     found: list[str] = []
     while scanner.has_more:
-        with scanner.next_chunk() as (_view, matches):
-            found += matches
+        with scanner.next_chunk() as (_view, names):
+            chunk = list(names)
+        found += filter(report.criteria.matches, chunk)  # Matching does not need the lock.
     return found
 
 
@@ -52,6 +57,6 @@ def find_first_matches(report: Report, start: str, limit: int) -> list[str]:
     scanner = Scanner(report, start)
     found: list[str] = []
     while scanner.has_more and not found:
-        with scanner.next_chunk() as (_view, matches):
-            found += islice(matches, limit)
+        with scanner.next_chunk() as (_view, names):
+            found += islice(filter(report.criteria.matches, names), limit)
     return found

@@ -6,10 +6,15 @@ A sum of views/ over 90 days would silently omit views/b. So a period must pass 
     1. It is within the retention (--keep) of every matching counter.
     2. It does not begin before a *cutoff* for the prefix. A cutoff is a low-water mark that expiry
        leaves behind (see crdt/cutoffs.py), so it also covers counters that no longer exist.
+
+A report chooses its TimeRange once, and repeats the checks for each chunk of names, because windows
+may expire meanwhile. In a paginated listing, each response checks its own counters and the first
+one of the next response, so some response fails if the listing has a gap.
 """
 
 from collections.abc import Iterable
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
 from counter.api import readiness
 from counter.api.periods import Period
@@ -17,7 +22,7 @@ from counter.api.reports.report import Report
 from counter.api.reports.scanner import find_all_matches, find_first_matches
 from counter.crdt.cutoffs import CLOCK_ADVICE, EXPIRED_ADVICE, window_expired
 from counter.errors import Invalid
-from counter.model.names import NO_SUFFIX, Suffix, has_windows, suffix_of, suffixes_of
+from counter.model.names import Suffix, has_windows, suffix_of, suffixes_of
 from counter.model.retention import MAX_KEEP, windows_to_keep
 from counter.model.windows import MAX_TIME
 from counter.store.snapshots import Snapshot, View
@@ -39,29 +44,46 @@ class TimeRange(Protocol):
         """
 
 
-def choose(report: Report, matches: list[str]) -> TimeRange:
-    """Return the time range of a report with these matches. Raises Rejected."""
+def choose(report: Report, matches: list[str]) -> TimeRange | None:
+    """Return the time range of a report with these matches, or None if there are no matches.
+
+    Raises:
+        Rejected: The period does not suit the matches or has partly expired, or the clock is wrong.
+    """
     _check_clock(report, matches)
-    if report.criteria.period:
-        return _resolve_period(report, report.criteria.period, matches)
-    return FullHistory(report) if report.is_export else CurrentWindow(report)
+    period = report.criteria.period
+    if not matches:
+        if period:
+            _check_empty_report(report, period)
+        return None
+    if period is None:
+        return FullHistory(report) if report.is_export else CurrentWindow(report)
+
+    suffix = require_one_suffix(suffixes_of(report.pace(matches)))
+    kept = _kept_by_all(report, suffix, report.pace(matches))
+    return FixedPeriod(report, suffix, period.windows(suffix, kept))
 
 
-def choose_for_scan(report: Report, start: str, limit: int) -> TimeRange:
-    """Like choose(), for a report that is about to scan for `limit` counters from `start` on."""
-    if report.criteria.period is None:
+def scan_and_choose(report: Report, start: str, limit: int) -> TimeRange | None:
+    """Like choose(), but scan the names, up to twice, for only the matches that the choice needs.
+
+    This is for a sum or a listing that will then read `limit` counters from `start` on.
+    """
+    period = report.criteria.period
+    if period is None:
         return CurrentWindow(report)
-    if report.request.query.get("last") == "all":  # This depends on every match's retention.
+    if period.is_all:  # Its start depends on the shortest retention of any match.
         return choose(report, find_all_matches(report))
 
     # Other periods need only a width, but looking at several matches reveals mixed widths early.
     matches = find_first_matches(report, start, limit)
-    if start and not matches:  # The page is empty, so take the width from an earlier one.
+    if start and not matches:  # This page is empty, so take the width from an earlier page.
         matches = find_first_matches(report, start="", limit=1)
     return choose(report, matches)
 
 
-class FixedPeriod(NamedTuple):
+@dataclass(frozen=True)
+class FixedPeriod:
     """The windows of a period such as ?last=7. Counters with no writes in them are left out."""
 
     report: Report
@@ -85,7 +107,8 @@ class FixedPeriod(NamedTuple):
             raise window_expired(self.report.store.calendar, self.suffix, kept.start)
 
 
-class CurrentWindow(NamedTuple):
+@dataclass(frozen=True)
+class CurrentWindow:
     """Each counter's current window, which a sum or a listing reads if it has no period."""
 
     report: Report
@@ -102,7 +125,8 @@ class CurrentWindow(NamedTuple):
         _check_clock(self.report, matches)
 
 
-class FullHistory(NamedTuple):
+@dataclass(frozen=True)
+class FullHistory:
     """Every window that has not expired, which a CSV export reads if it has no period."""
 
     report: Report
@@ -123,36 +147,6 @@ class FullHistory(NamedTuple):
 
     def check(self, matches: list[str]) -> None:
         """Do nothing, since copy() leaves out the windows that have expired."""
-
-
-class NoWindows:
-    """A period whose windows have no known width, because nothing matched and there is no ?window.
-
-    The report stays empty, even if a matching counter is created meanwhile.
-    """
-
-    def includes(self, view: View, counter: str) -> bool:
-        return False
-
-    def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
-        return view.copy(name, NO_SUFFIX, counters, windows=range(0))
-
-    def check(self, matches: list[str]) -> None:
-        """Do nothing, since no window is read."""
-
-
-def _resolve_period(report: Report, period: Period, matches: list[str]) -> TimeRange:
-    """Convert a period to windows of the matches' width, or else of the width in ?window."""
-    if matches:
-        suffix = require_one_suffix(suffixes_of(report.pace(matches)))
-        kept = _kept_by_all(report, suffix, report.pace(matches))
-    elif report.criteria.suffix:
-        suffix = report.criteria.suffix
-        kept = _kept_by_all(report, suffix, report.criteria.readable_prefixes)
-    else:
-        _require_kept_for_every_suffix(report, period)
-        return NoWindows()
-    return FixedPeriod(report, suffix, period.windows(suffix, kept))
 
 
 def require_one_suffix(suffixes: set[Suffix]) -> Suffix:
@@ -177,9 +171,14 @@ def _check_clock(report: Report, matches: list[str]) -> None:
             raise window_expired(store.calendar, suffix, first_intact, CLOCK_ADVICE)
 
 
-def _require_kept_for_every_suffix(report: Report, period: Period) -> None:
+def _check_empty_report(report: Report, period: Period) -> None:
     """Raise Rejected if a report may be empty only because its counters have expired."""
     store, prefixes = report.store, report.criteria.readable_prefixes
+    if suffix := report.criteria.suffix:
+        period.windows(suffix, _kept_by_all(report, suffix, prefixes))  # only for its errors
+        return
+
+    # With no match and no ?window, the suffix is unknown, so try each one that has a cutoff.
     for suffix in sorted(store.cutoffs.suffixes()):
         has_lost_windows = any(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
         kept = _kept_by_all(report, suffix, prefixes)
@@ -189,9 +188,11 @@ def _require_kept_for_every_suffix(report: Report, period: Period) -> None:
 
 
 def _kept_by_all(report: Report, suffix: Suffix, names: Iterable[str]) -> range:
-    """Return the windows that pass the module's two checks. `names` are counters or prefixes."""
+    """Return the windows that are complete for all of `names`, which are counters or prefixes."""
     store, prefixes = report.store, report.criteria.readable_prefixes
-    keeps = {windows_to_keep(store.cutoffs.policy, name, suffix) for name in names}
-    cutoff = max(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
     current = store.calendar.window_at(suffix.width, report.now)
-    return range(max(current - min(keeps, default=MAX_KEEP), cutoff), current + 1)
+    retentions = {windows_to_keep(store.cutoffs.policy, name, suffix) for name in names}
+
+    first_by_retention = current - min(retentions, default=MAX_KEEP)  # A chunk may have no match.
+    first_by_cutoffs = max(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
+    return range(max(first_by_retention, first_by_cutoffs), current + 1)
