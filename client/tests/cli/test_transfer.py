@@ -127,8 +127,8 @@ def test_export_that_is_cut_short_prints_nothing(run, scripted_node, one_round):
 
 
 def test_export_that_is_cut_short_is_repeated_and_printed_once(run, scripted_node, monkeypatch):
-    monkeypatch.setattr("counter_client.node.PIECE_BYTES", 4)
-    monkeypatch.setattr("counter_client.spool.PIECE_BYTES", 4)
+    monkeypatch.setattr("counter_client.transport.node.PIECE_BYTES", 4)
+    monkeypatch.setattr("counter_client.transport.spool.PIECE_BYTES", 4)
     whole = response(200, {"the": "rows"}, content_type="text/csv", Connection="close")
     status, output, _ = run("export", "--servers", scripted_node(whole[:-1], whole))
     assert (status, output) == (0, '{"the": "rows"}')

@@ -12,10 +12,10 @@ from counter_client import (
     Refused,
     Unreachable,
 )
-from counter_client.messages import Request
-from counter_client.node import Node
-from counter_client.settings import Settings
 from counter_client.testing import run_node
+from counter_client.transport.messages import Request
+from counter_client.transport.node import Node
+from counter_client.transport.settings import Settings
 from scripted_node import (
     COUNTED,
     DEAD_NODE,

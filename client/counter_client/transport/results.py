@@ -11,10 +11,10 @@ from datetime import datetime
 from http import HTTPStatus
 from typing import Any
 
-from .errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refused, Unreachable
+from ..errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refused, Unreachable
+from ..names import is_unique, unescape_formulas
+from ..values import AnyRow, Count, Receipt, Row
 from .messages import Request, Response
-from .names import is_unique, unescape_formulas
-from .values import AnyRow, Count, Receipt, Row
 
 MAX_EXACT_UNIQUE_COUNT = 10_000
 

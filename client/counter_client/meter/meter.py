@@ -25,8 +25,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, SupportsIndex
 
-from . import spellings
-from .arguments import (
+from ..arguments import (
     Id,
     require_time,
     require_type,
@@ -37,12 +36,13 @@ from .arguments import (
     to_list,
     to_str,
 )
-from .client import Counters
-from .errors import CounterError, MayHaveCounted, NotCounted, NotSafeYet, OutOfBounds, Refused
-from .names import UNIQUE_SUFFIX, is_unique
+from ..client import Counters
+from ..errors import CounterError, MayHaveCounted, NotCounted, NotSafeYet, OutOfBounds, Refused
+from ..names import UNIQUE_SUFFIX, is_unique
+from ..values import Bounded, ReadOptions, Time, WriteOptions
+from . import spellings
 from .periods import Selection
 from .spellings import escape_segment, split
-from .values import Bounded, ReadOptions, Time, WriteOptions
 
 log = logging.getLogger("counter_client")
 

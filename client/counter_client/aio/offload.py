@@ -1,4 +1,4 @@
-"""Turns blocking methods into async ones that run in thread pools, for aio.py.
+"""Turns blocking methods into async ones that run in thread pools, for clients.py.
 
 `asyncio.to_thread` would do that too, but it has three problems that this module avoids:
 
@@ -36,11 +36,11 @@ from functools import partial, update_wrapper
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
-from .arguments import to_float
-from .client import PAGE_SIZE, STRICT_KEY_TTL_S, Counters
-from .errors import NotSafeYet, Refused, Unreachable
-from .keys import generate_key
-from .process import ProcessLocal
+from ..arguments import to_float
+from ..client import PAGE_SIZE, STRICT_KEY_TTL_S, Counters
+from ..errors import NotSafeYet, Refused, Unreachable
+from ..keys import generate_key
+from ..process import ProcessLocal
 
 log = logging.getLogger("counter_client")
 

@@ -7,7 +7,7 @@ from urllib.parse import quote, quote_plus
 
 import pytest
 from counter_client import Meter
-from counter_client.spellings import escape_segment, list_other_beginnings
+from counter_client.meter.spellings import escape_segment, list_other_beginnings
 
 from tests.helpers import PROGRAM, run_program
 

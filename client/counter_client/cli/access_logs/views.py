@@ -16,10 +16,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from urllib.parse import parse_qs, quote, unquote
 
-from .log_formats import LogEntry, SkippedLine
+from .formats import LogEntry, SkippedLine
 
 VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from its cache.
-IGNORED = "addresses in --ignore"  # A reason for SkippedLine, which log_tally.py looks up.
+IGNORED = "addresses in --ignore"  # A reason for SkippedLine, which tally.py looks up.
 
 FEED = re.compile(r"/(feed|rss|atom)/?(\?|$)|[?&](feed|flav|format)=(rss|atom)")
 # API calls, and the resized images of Next.js and Astro, whose paths have no file extension.

@@ -14,13 +14,13 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from datetime import timedelta
 from functools import partial
 
-from .arguments import require_type
-from .buffer import Buffer
-from .client import Counters
-from .errors import Unreachable
-from .meter import Meter
+from ..arguments import require_type
+from ..buffer import Buffer
+from ..client import Counters
+from ..errors import Unreachable
+from ..meter import Meter
+from ..process import ProcessLocal
 from .offload import Dispatcher, Workload, async_iterator, async_read, async_write
-from .process import ProcessLocal
 
 WATCH_INTERVAL_S = 0.5
 UNWIND_ITERATIONS = 100  # A cancellation takes a few iterations of the loop for each nested task.

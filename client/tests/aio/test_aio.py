@@ -15,14 +15,14 @@ from unittest import mock
 import pytest
 from counter_client import Counters, MayHaveCounted, Meter, OutOfBounds, Refused, Unreachable
 from counter_client.aio import AsyncCounters, AsyncMeter
-from counter_client.node import Node
-from counter_client.offload import THREADS_PER_POOL
+from counter_client.aio.offload import THREADS_PER_POOL
+from counter_client.transport.node import Node
 from counter_client.values import NO_KEY, Row
 from scripted_node import COUNTED, GENEROUS_TIMEOUTS, HANG, response
 
 from tests.helpers import wait_until
 
-CLIENT = Path(__file__).parents[1]
+CLIENT = Path(__file__).parents[2]
 MANY = 3 * THREADS_PER_POOL
 
 
@@ -47,7 +47,7 @@ async def start_and_cancel(calls):
 )
 def test_every_public_method_has_an_async_version(blocking, async_class):
     constructor = str(inspect.signature(async_class))
-    assert constructor.replace("aio.Async", "client.") == str(inspect.signature(blocking))
+    assert constructor.replace("aio.clients.Async", "client.") == str(inspect.signature(blocking))
     for name, method in inspect.getmembers(blocking, inspect.isfunction):
         if name.startswith("_"):
             continue
@@ -191,7 +191,7 @@ def test_queue_survives_a_brief_pause(scripted_node):
 def test_burst_outlasts_the_deadline_but_not_max_wait(scripted_node, monkeypatch, answer, max_wait):
     send = Node.send
     monkeypatch.setattr(Node, "send", lambda *arguments: time.sleep(0.1) or send(*arguments))
-    monkeypatch.setattr("counter_client.offload.MAX_WAIT_S", max_wait)
+    monkeypatch.setattr("counter_client.aio.offload.MAX_WAIT_S", max_wait)
     counters = connect(scripted_node(answer), deadline=2)
     results = asyncio.run(gather(counters.increment("x", key=NO_KEY) for _ in range(10 * MANY)))
     asyncio.run(counters.aclose())

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from itertools import combinations
 from typing import Any
 
-from .errors import CounterError, Refused
+from ..errors import CounterError, Refused
 from .messages import Request
 from .node import Node
 

@@ -1,6 +1,6 @@
 """`counter import-log`, which backfills daily page views from a web server's access logs.
 
-The command adds up the logs by day (`logged`; see log_tally.py), reads the counts that the nodes
+The command adds up the logs by day (`logged`; see tally.py), reads the counts that the nodes
 already have (`stored`), chooses which days to write, and sets the counters of those days.
 
 It never merges the two sources within a day. The stored counts may come from count_views.js, which
@@ -17,13 +17,10 @@ from datetime import date, datetime
 
 import click
 
-from ..client import Counters
-from ..values import AnyRow, Row, batches
-from .base import Command, main
-from .log_formats import read_logs
-from .log_tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
-from .log_views import SITE_MARKER, SiteOptions, site_name
-from .output import (
+from ...client import Counters
+from ...values import AnyRow, Row, batches
+from ..base import Command, main
+from ..output import (
     NOTHING_IMPORTED,
     ExitStatus,
     advise_retry,
@@ -33,7 +30,10 @@ from .output import (
     print_write_result,
     warn,
 )
-from .transfer import check_batch, fail_on_new_rejections
+from ..transfer import check_batch, fail_on_new_rejections
+from .formats import read_logs
+from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
+from .views import SITE_MARKER, SiteOptions, site_name
 
 PREFIXES = ("views/", "referrers/", "campaigns/")
 DRY_RUN_COUNTERS = 30

@@ -19,7 +19,7 @@ from datetime import datetime, timezone
 
 import click
 
-from .output import NOTHING_IMPORTED, ExitStatus, fail
+from ..output import NOTHING_IMPORTED, ExitStatus, fail
 
 PROGRESS_STEP_BYTES = 256 * 1024
 

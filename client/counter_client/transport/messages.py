@@ -12,8 +12,8 @@ from urllib.parse import quote, urlencode
 
 from urllib3 import BaseHTTPResponse
 
-from .keys import IdempotencyKey
-from .values import to_text
+from ..keys import IdempotencyKey
+from ..values import to_text
 
 
 @dataclass

@@ -18,9 +18,9 @@ from datetime import datetime, timezone
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from .client import Counters
-from .names import has_windows
-from .values import Time
+from ..client import Counters
+from ..names import has_windows
+from ..values import Time
 
 NO_END = datetime.max.replace(tzinfo=timezone.utc)
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 from urllib.parse import unquote
 
 import pytest
-from counter_client.cli.log_formats import SkippedLine, parse_line
-from counter_client.cli.log_views import SiteOptions, find_view
+from counter_client.cli.access_logs.formats import SkippedLine, parse_line
+from counter_client.cli.access_logs.views import SiteOptions, find_view
 from log_lines import PERSON, caddy_line, log_line
 
 from tests.helpers import PROGRAM, run_program

@@ -1,6 +1,6 @@
 """Adds up the page views in access logs by day, for `counter import-log`.
 
-`LogTally` parses each line (log_formats.py), decides whether it is a page view (log_views.py), and
+`LogTally` parses each line (formats.py), decides whether it is a page view (views.py), and
 counts the view in memory under its day. Much of that is guesswork, so the tally also records why
 lines were skipped and any signs of a missing option, and prints both in a report.
 """
@@ -12,10 +12,10 @@ from datetime import date, datetime, timezone
 
 import click
 
-from ..client import Counters
-from .log_formats import LogEntry, SkippedLine, parse_line
-from .log_views import IGNORED, PageView, SiteOptions, escape, find_view, host_of, site_name
-from .output import warn
+from ...client import Counters
+from ..output import warn
+from .formats import LogEntry, SkippedLine, parse_line
+from .views import IGNORED, PageView, SiteOptions, escape, find_view, host_of, site_name
 
 MAX_EXAMPLES = 5
 MAX_EXAMPLE_LENGTH = 255

@@ -4,8 +4,8 @@ import os
 import tempfile
 
 import pytest
-from counter_client import spool as spool_module
-from counter_client.spool import spool
+from counter_client.transport import spool as spool_module
+from counter_client.transport.spool import spool
 
 SIZE = 100_000
 PIECES = [b"a" * SIZE, b"b" * SIZE, b"the end"]

@@ -1,0 +1,7 @@
+"""`counter import-log`, which loads page views from a web server's access logs.
+
+command.py  The subcommand, which chooses the days to write. Start here.
+tally.py    Adds up the views by day, and reports the lines that were skipped.
+views.py    Decides which requests are page views, and names their counters.
+formats.py  Reads the files, and parses each line.
+"""

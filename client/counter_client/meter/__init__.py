@@ -1,0 +1,10 @@
+"""Usage metering for billing.
+
+meter.py       `Meter`, the public class. Start here.
+periods.py     Reads usage that was recorded before and after a change of the billing period.
+spellings.py   Detects customer ids that another service has escaped differently.
+"""
+
+from .meter import Meter, Recorded, UsageKey
+
+__all__ = ["Meter", "Recorded", "UsageKey"]
