@@ -16,10 +16,18 @@ from datetime import datetime, timezone
 from typing import TypeVar
 from urllib.parse import quote
 
-from counter_client import CounterError, Counters, Meter, NotCounted, Refused, Unreachable
-from counter_client.names import MAX_NAME_BYTES
-from counter_client.spellings import escape_segment
-from counter_client.values import Bounded, WriteOptions
+from counter_client import (
+    MAX_NAME_BYTES,
+    Bounded,
+    CounterError,
+    Counters,
+    Meter,
+    NotCounted,
+    Refused,
+    Unreachable,
+    WriteOptions,
+    escape_segment,
+)
 
 DOLLAR = 10**9  # All amounts are integers, in billionths of a dollar.
 METER_NAME = "llm-cost"

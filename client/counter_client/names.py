@@ -46,6 +46,11 @@ def escape_name(text: str) -> str:
     return _shorten("/".join(segments))
 
 
+def escape_segment(text: str) -> str:
+    """Escape any text so that it forms a single segment of a counter name: "a%2Fb" for "a/b"."""
+    return escape_name(text).replace("/", "%2F")
+
+
 def has_windows(name: str) -> bool:
     """Return True for a name such as "views@1d", and False for a plain counter."""
     return "@" in name

@@ -38,11 +38,11 @@ from ..arguments import (
 )
 from ..client import Counters
 from ..errors import CounterError, MayHaveCounted, NotCounted, NotSafeYet, OutOfBounds, Refused
-from ..names import UNIQUE_SUFFIX, is_unique
+from ..names import UNIQUE_SUFFIX, escape_segment, is_unique
 from ..values import Bounded, ReadOptions, Time, WriteOptions
 from . import spellings
 from .periods import Selection
-from .spellings import escape_segment, split
+from .spellings import split
 
 log = logging.getLogger("counter_client")
 

@@ -1,4 +1,4 @@
-"""Escapes customer ids for use in counter names, and detects ids that were escaped differently.
+"""Detects customer ids that another service has escaped differently from `Meter`.
 
 A meter's counter names contain the customer as their second segment, as in tokens/org:7/large@1mo.
 Services in other languages may write to the same meter, but their URL encoders escape different
@@ -17,17 +17,12 @@ from collections import Counter
 from collections.abc import Iterable
 from urllib.parse import unquote
 
-from ..names import escape_name, strip_window
+from ..names import escape_segment, strip_window
 
 log = logging.getLogger("counter_client")
 
 ENCODABLE = re.compile(r"[^A-Za-z0-9._-]")  # No common encoder changes the other characters.
 ADVICE = 'see "Merge two spellings of a customer" in docs/runbook.md'
-
-
-def escape_segment(text: str) -> str:
-    """Escape any text so that it forms a single segment of a counter name: "a%2Fb" for "a/b"."""
-    return escape_name(text).replace("/", "%2F")
 
 
 def split(name: str) -> list[str]:

@@ -6,8 +6,8 @@ from datetime import datetime, timezone
 from urllib.parse import quote, quote_plus
 
 import pytest
-from counter_client import Meter
-from counter_client.meter.spellings import escape_segment, list_other_beginnings
+from counter_client import Meter, escape_segment
+from counter_client.meter.spellings import list_other_beginnings
 
 from tests.helpers import PROGRAM, run_program
 
