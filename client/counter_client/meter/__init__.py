@@ -1,11 +1,15 @@
 """Usage metering for billing.
 
 meter.py       `Meter`, the public class. Start here.
+naming.py      The counters that a meter keeps for each customer.
+thresholds.py  Reports each threshold once, even if several events reach it at the same time.
+usage.py       Reads usage and active users for an invoice.
 periods.py     Reads usage that was recorded before and after a change of the billing period.
 spellings.py   Detects customer ids that another service has escaped differently.
 """
 
-from .meter import Meter, Recorded, UsageKey
+from .meter import Meter, Recorded
+from .usage import UsageKey
 
 __all__ = ["Meter", "Recorded", "UsageKey"]
 

@@ -15,8 +15,11 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Iterable
+from typing import Any
 from urllib.parse import unquote
 
+from ..client import Counters
+from ..errors import Refused
 from ..names import escape_segment, strip_window
 
 log = logging.getLogger("counter_client")
@@ -32,6 +35,28 @@ def split(name: str) -> list[str]:
     """
     _require_valid_customer(name)
     return [_unescape_if_valid(segment) for segment in strip_window(name).split("/")]
+
+
+def require_no_other_spelling(counters: Counters, root: str, customer: str, **options: Any) -> None:
+    """Search the nodes, and raise ValueError if a counter spells `customer` in an unusual way.
+
+    `root` is the first segment of the names to search, and `options` are `ReportOptions`.
+    """
+    _require_usual_spelling(customer, list_similar(counters, root, customer, **options))
+
+
+def list_similar(counters: Counters, root: str, customer: str, **options: Any) -> list[str]:
+    """Return the counters that might spell `customer` differently. Takes `ReportOptions`."""
+    names: list[str] = []
+    for beginning in list_other_beginnings(customer):
+        try:
+            counts = counters.counts(f"{root}/{beginning}", **options)
+            names += [name for name, _ in counts]
+        except Refused as error:
+            # An access token that is limited to one customer may not search other prefixes.
+            if error.status not in (401, 403):
+                raise
+    return names
 
 
 def list_other_beginnings(customer: str) -> list[str]:
@@ -61,7 +86,7 @@ def list_other_beginnings(customer: str) -> list[str]:
     return beginnings
 
 
-def require_usual_spelling(customer: str, names: Iterable[str]) -> None:
+def _require_usual_spelling(customer: str, names: Iterable[str]) -> None:
     """Raise ValueError if any of the counter `names` has an unusual spelling of `customer`.
 
     The exception is a spelling that is also the usual one of a different customer, which only logs
@@ -87,7 +112,7 @@ def require_one_spelling_each(names: Iterable[str]) -> None:
 
     Adding up both spellings could bill an event twice. The event's idempotency key is derived from
     the spelling, so if two services delivered the same event, it may have counted under both. As in
-    require_usual_spelling(), an ambiguous "+" only logs a warning.
+    _require_usual_spelling(), an ambiguous "+" only logs a warning.
     """
     name_by_spelling = {_customer_segment(name): name for name in names}
     for name in name_by_spelling.values():
@@ -97,9 +122,9 @@ def require_one_spelling_each(names: Iterable[str]) -> None:
     for spelling, name in name_by_spelling.items():
         literally, with_spaces = _decode_both_ways(spelling)
         if spelling_counts[literally] > 1:
-            require_usual_spelling(literally, [name])
+            _require_usual_spelling(literally, [name])
         if with_spaces != literally and with_spaces in spelling_counts:
-            require_usual_spelling(with_spaces, [name])
+            _require_usual_spelling(with_spaces, [name])
 
 
 def _decode_both_ways(spelling: str) -> tuple[str, str]:

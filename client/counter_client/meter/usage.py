@@ -1,0 +1,211 @@
+"""Reads a meter's usage and active users for an invoice.
+
+An invoice must not silently lack usage. So every read here is *fresh*, which means that it includes
+the writes of all known nodes, and it guards against three other ways of missing some:
+
+    1. The access token may be allowed to read only some of the counters.
+    2. The meter's `period` may have changed, which starts new counters; see periods.py.
+    3. Another service may have escaped a customer's id differently; see spellings.py.
+"""
+
+import logging
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from ..arguments import require_time, require_type, to_integer, to_list
+from ..client import Counters
+from ..errors import Refused
+from ..names import UNIQUE_SUFFIX, is_unique
+from ..values import ReadOptions, Time
+from . import spellings
+from .naming import Schema, customer_prefix
+from .periods import Selection
+
+log = logging.getLogger("counter_client")
+
+MONTH = re.compile("[0-9]{4}-[0-9]{2}")
+
+UsageKey = tuple[str, ...]  # A customer, followed by the value of each dimension.
+
+
+def read_usage(
+    counters: Counters, schema: Schema, customer: str | None, at: Time
+) -> dict[UsageKey, int]:
+    """Return a period's nonzero usage, for one customer or for all. See `Meter.usage`."""
+    stored = _read_stored_usage(counters, schema, customer, at)
+    return _fit_to_dimensions(stored, schema.dimensions)
+
+
+def read_late_usage(
+    counters: Counters,
+    schema: Schema,
+    invoiced: Mapping[UsageKey, int],
+    at: Time,
+    erased: Iterable[str],
+) -> dict[UsageKey, int]:
+    """Return a period's current usage minus what was invoiced. See `Meter.late_usage`."""
+    invoiced = _fit_to_dimensions(_check_invoiced(invoiced), schema.dimensions)
+    erased = set(to_list("erased", erased))
+    for customer in erased:
+        require_type("erased", customer, str)
+
+    stored = _read_stored_usage(counters, schema, customer=None, at=at)
+    _check_erasures(invoiced=_customers(invoiced), stored=_customers(stored), erased=erased)
+
+    late = Counter(_fit_to_dimensions(stored, schema.dimensions))
+    late.subtract({key: amount for key, amount in invoiced.items() if key[0] not in erased})
+    return {key: change for key, change in sorted(late.items()) if change}
+
+
+def read_active_users(counters: Counters, schema: Schema, at: Time) -> dict[str, int]:
+    """Return each customer's number of distinct users in a period. See `Meter.active_users`."""
+    selection = Selection(counters, "users/", match=f"users/*/{schema.name}")
+    own_width = schema.period + UNIQUE_SUFFIX
+    counts = selection.read(window=own_width, **_period_options(schema.period, at))
+    _require_readable(counters, "users/")
+    widths = {width: name for width, name in selection.list_widths().items() if is_unique(width)}
+    if widths.keys() - {own_width}:
+        counts = selection.read_across_widths(widths, _width_to_read(schema.period, at), at)
+    spellings.require_one_spelling_each(counts)
+
+    users = {}
+    for name, count in counts.items():
+        _, customer, _ = spellings.split(name)
+        if count and customer in users:
+            problem = f"{customer} has users from before and after a change of `period`"
+            raise ValueError(
+                f"{problem}; adding them up could count a user twice, so read the counters"
+                " under users/ separately"
+            )
+        if count:
+            users[customer] = count
+    return users
+
+
+# Reading the counters
+
+
+def _read_stored_usage(
+    counters: Counters, schema: Schema, customer: str | None, at: Time
+) -> dict[UsageKey, int]:
+    """Return a period's usage with its stored dimensions, including totals refunded to 0."""
+    prefix = f"{schema.name}/" if customer is None else customer_prefix(schema.name, customer)
+    selection = Selection(counters, prefix)
+    options: dict[str, Any] = {"window": schema.period, **_period_options(schema.period, at)}
+    counts = selection.read(**options)
+    _require_readable(counters, prefix)
+
+    if widths := _list_changed_periods(counters, schema, selection, customer):
+        counts = selection.read_across_widths(widths, _width_to_read(schema.period, at), at)
+        options = {"fresh": True}  # Search all widths for other spellings, not just one.
+        if len({name.partition("@")[2] for name, count in counts.items() if count}) > 1:
+            log.warning(
+                "adding up usage that was recorded per %s; if two meters record the same"
+                " events, this total is too high, so give them different names",
+                " and ".join(sorted(widths)),
+            )
+
+    if customer is None:
+        spellings.require_one_spelling_each(counts)
+    else:
+        spellings.require_no_other_spelling(counters, schema.name, customer, **options)
+
+    usage: dict[UsageKey, int] = {}
+    for name, amount in counts.items():  # Add up the different spellings of a dimension.
+        key = tuple(spellings.split(name)[1:])
+        usage[key] = usage.get(key, 0) + amount
+    return usage
+
+
+def _list_changed_periods(
+    counters: Counters, schema: Schema, usage: Selection, customer: str | None
+) -> dict[str, str]:
+    """Map each `period` that usage was recorded with to the name of one such counter.
+
+    The result is empty if the meter's current `period` is the only one.
+    """
+    if usage.list_widths().keys() <= {schema.period}:
+        return {}
+
+    # Some counter under the usage prefix has a width (the 1d of @1d) other than `period`, but
+    # it may belong to an unrelated program. Only a meter writes the totals under meters/, so
+    # check their widths instead.
+    if customer is None:
+        totals = Selection(counters, "meters/", match=f"meters/*/{schema.name}")
+    else:
+        totals = Selection(counters, schema.total_prefix(customer))
+    _require_readable(counters, totals.prefix)
+    widths = totals.list_widths()
+    return {} if widths.keys() <= {schema.period} else widths
+
+
+def _require_readable(counters: Counters, prefix: str) -> None:
+    """Raise `Refused` unless the access token may read every counter under `prefix`.
+
+    The nodes omit unreadable counters from a report, which would make an invoice incomplete.
+    """
+    if not counters.may_read(prefix):
+        raise Refused(f"this token may read only part of {prefix}; use one that may read all")
+
+
+def _period_options(period: str, at: Time) -> ReadOptions:
+    """Return the options for a fresh read of one period, or of all the days in a month."""
+    require_time("at", at)
+    if _width_to_read(period, at) != period:
+        in_next_month = datetime.fromisoformat(f"{at}-01") + timedelta(days=31)
+        return ReadOptions(start=at, end=f"{in_next_month:%Y-%m}", fresh=True)
+    return ReadOptions(at=at, fresh=True)
+
+
+def _width_to_read(period: str, at: Time) -> str:
+    """Return the meter's period, or "1mo" if a daily meter is asked for a whole month."""
+    is_month = isinstance(at, str) and MONTH.fullmatch(at)
+    return "1mo" if period == "1d" and is_month else period
+
+
+def _fit_to_dimensions(usage: Mapping[UsageKey, int], dimensions: list[str]) -> dict[UsageKey, int]:
+    """Regroup usage by the meter's current dimensions, and drop zeros.
+
+    Usage may predate a change of dimensions. Missing values become "", and extra ones are cut.
+    """
+    fitted: dict[UsageKey, int] = {}
+    for (customer, *values), amount in usage.items():
+        values += [""] * len(dimensions)
+        key = (customer, *values[: len(dimensions)])
+        fitted[key] = fitted.get(key, 0) + amount
+    return {key: amount for key, amount in fitted.items() if amount}
+
+
+# Checking an earlier invoice
+
+
+def _check_invoiced(invoiced: Mapping[UsageKey, int]) -> dict[UsageKey, int]:
+    """Check the types in the `invoiced` argument, and convert its amounts to int."""
+    require_type("invoiced", invoiced, Mapping)
+    for key in invoiced:
+        require_type("invoiced key", key, tuple)
+        for part in key:
+            require_type("invoiced customer or dimension", part, str)
+    return {key: to_integer("invoiced amount", amount) for key, amount in invoiced.items()}
+
+
+def _check_erasures(*, invoiced: set[str], stored: set[str], erased: set[str]) -> None:
+    """Raise ValueError unless each invoiced customer is either stored or erased, and not both."""
+    if vanished := invoiced - stored - erased:
+        raise ValueError(
+            f"no usage is stored for the invoiced customers {sorted(vanished)}. Check `at`. If you"
+            " have erased them, list them in `erased`. If you have reset their usage to 0, refund"
+            " them in full, and remove them from `invoiced`"
+        )
+    if returned := invoiced & stored & erased:
+        raise ValueError(
+            f"the erased customers {sorted(returned)} have usage; erase them again, or if they"
+            " were never erased, remove them from `erased`"
+        )
+
+
+def _customers(usage: Mapping[UsageKey, int]) -> set[str]:
+    return {customer for customer, *_dimensions in usage}
