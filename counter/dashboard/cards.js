@@ -120,7 +120,8 @@ function createFigures({total, comparison}) {
 
 /** Return text such as "unique, estimated" or "total, counted per hour". */
 function describeKind({group, total, isRateLimit, isListOnly}) {
-  // A sliding limit also counts the previous window, so it may refuse a caller who is not listed.
+  // Name the window, because just after it begins, the list lacks the callers whom a sliding limit
+  // still refuses for their hits in the previous window.
   if (isRateLimit) return `current window: ${formatRange(total)}`;
 
   const words = [];

@@ -97,10 +97,11 @@ def test_one_window_is_set_after_a_confirmation(page, site, axe):
     assert site.count("views/home@1d?at=2026-12-09") == 1000
 
 
-def test_decimal_comma_is_refused(page, node):
+@pytest.mark.parametrize("text", ["12,50", "0,125", "1234,567"])
+def test_decimal_comma_is_refused(page, node, text):
     page.open(node)
     page.click(".set")
-    page.find("dialog input").send_keys("12,50")
+    page.find("dialog input").send_keys(text)
     assert page.find("dialog input").get_property("validationMessage")
 
 
