@@ -103,9 +103,9 @@ def _read_groups(
 ) -> Iterator[Snapshot]:
     """Yield the sum of each group, in name order from `start` on."""
     if len(matches) > report.chunk_size:
-        parts = _sort_then_copy(report, time_range, group_of, matches, start)
+        parts = _copy_groups_in_chunks(report, time_range, group_of, matches, start)
     else:
-        parts = _copy_then_sort(report, time_range, group_of)
+        parts = _copy_groups_at_once(report, time_range, group_of)
 
     for name, parts_of_group in groupby(report.pace(parts), key=lambda part: part.counter):
         group = reduce(Snapshot.add, parts_of_group)
@@ -113,7 +113,7 @@ def _read_groups(
             yield group
 
 
-def _sort_then_copy(
+def _copy_groups_in_chunks(
     report: Report, time_range: TimeRange, group_of: GroupOf, matches: list[str], start: str
 ) -> Iterable[Snapshot]:
     """Yield the parts of a large report in group order, holding one chunk of copies at a time."""
@@ -127,7 +127,9 @@ def _sort_then_copy(
         yield from parts
 
 
-def _copy_then_sort(report: Report, time_range: TimeRange, group_of: GroupOf) -> Iterable[Snapshot]:
+def _copy_groups_at_once(
+    report: Report, time_range: TimeRange, group_of: GroupOf
+) -> Iterable[Snapshot]:
     """Return the parts of a small report in group order.
 
     A small report must be atomic, but a batch write may have created a counter since the matches

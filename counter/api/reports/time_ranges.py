@@ -65,9 +65,10 @@ def choose(report: Report, matches: list[str]) -> TimeRange | None:
 
 
 def scan_and_choose(report: Report, start: str, limit: int) -> TimeRange | None:
-    """Like choose(), but scan the names, up to twice, for only the matches that the choice needs.
+    """Scan for the matches that choose() needs, and return its result.
 
-    This is for a sum or a listing that will then read `limit` counters from `start` on.
+    This is for a sum or a listing that will then read `limit` counters from `start` on. A report
+    without a period needs no scan, and an empty page of a listing needs two.
     """
     period = report.criteria.period
     if period is None:
@@ -175,7 +176,8 @@ def _check_empty_report(report: Report, period: Period) -> None:
     """Raise Rejected if a report may be empty only because its counters have expired."""
     store, prefixes = report.store, report.criteria.readable_prefixes
     if suffix := report.criteria.suffix:
-        period.windows(suffix, _kept_by_all(report, suffix, prefixes))  # only for its errors
+        kept = _kept_by_all(report, suffix, prefixes)
+        period.windows(suffix, kept)  # This raises if the period is invalid or has partly expired.
         return
 
     # With no match and no ?window, the suffix is unknown, so try each one that has a cutoff.
