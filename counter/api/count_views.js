@@ -1,10 +1,10 @@
-// Counts page views, referring sites and campaigns. Every node serves this file, and the counts go to
-// wherever the file was loaded from. The script tag may have these attributes:
+// Counts page views, referring sites and campaigns. Every node serves this file. The script tag may
+// have these attributes:
 //
+//   data-server="URL"        the node to send the counts to; by default, where this file came from
 //   data-query="p,page_id"   the query parameters that name a page
 //   data-site="docs"         keep this site apart from others, as in views/site:docs/about@1d
 //   data-visitors            also count unique visitors
-//   data-server="URL"        where to send the counts, if you host a copy of this file yourself
 //
 // `counter import-log` builds the same counter names from logs.
 //
