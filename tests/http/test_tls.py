@@ -10,8 +10,9 @@ import pytest
 import requests
 
 from counter.cluster.protocol import HEARTBEAT
+from counter.cluster.sessions import new_plain_session
 from counter.cluster.signing import Signer
-from counter.cluster.transport import new_plain_session, post
+from counter.cluster.transport import post
 from counter.commands import check
 from counter.config import Config
 from counter.errors import PeerRefused

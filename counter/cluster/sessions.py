@@ -1,0 +1,88 @@
+"""The `requests` sessions through which a node calls its peers.
+
+A *plain* session opens a connection for each request. A *pooled* session keeps one open to each
+peer, which is cheaper, but that connection can die without either side being told. For example, a
+firewall forgets connections when they are idle or when it restarts, and then drops their packets.
+The next request would wait for its whole timeout. So a pooled session sets two socket options:
+
+    TCP keepalive       Sends a probe on an idle connection, so that firewalls keep it.
+    TCP_USER_TIMEOUT    Closes a connection if the peer's kernel does not acknowledge a request in
+                        time (RFC 5482; Linux only). urllib3 then retries on a new connection.
+
+That timeout also fires if the peer's receive buffer stays full because the peer is too busy to
+read, or if a lossy link stalls. The request then starts over, and a very large one might never
+finish. So only requests of up to MAX_POOLED_ROWS rows should use a pooled session.
+"""
+
+import contextlib
+import socket
+
+import requests
+from requests.adapters import HTTPAdapter
+from urllib3 import Retry
+from urllib3.connection import HTTPConnection
+
+from counter.cluster.protocol import MAX_PEERS
+from counter.config import Config
+
+MAX_POOLED_ROWS = 2000  # Merging this many rows costs much more than opening a connection.
+# This is longer than a sync waits for a response, so a lost probe can only end an idle connection.
+KEEPALIVE_IDLE_S = 30
+MIN_ACK_TIMEOUT_S = 1.0
+MAX_ACK_TIMEOUT_S = 60.0
+
+SocketOption = tuple[int, int, int | bytes]  # the arguments of socket.setsockopt()
+
+
+def new_plain_session(config: Config, retry: Retry | int = 0) -> requests.Session:
+    """Return a session that opens a new connection for each request. By default, it never retries.
+
+    For a heartbeat, opening a new connection proves that the peer still accepts connections. It
+    also lets a seed that is a load balancer route each heartbeat to a different node.
+    """
+    session = _new_session(config, retry, socket_options=[])
+    session.headers["Connection"] = "close"
+    return session
+
+
+def new_pooled_session(config: Config, retry: Retry) -> requests.Session:
+    """Return a session that reuses its connections, and replaces any that have died silently."""
+    # The default of 1.7 s leaves time for a retry within a client's default timeout of 5 s. On a
+    # slower network, the operator has to raise --peer-timeout anyway, for the heartbeats.
+    ack_timeout_s = min(max(MIN_ACK_TIMEOUT_S, config.peer_timeout / 3), MAX_ACK_TIMEOUT_S)
+    tcp_options = {
+        "TCP_KEEPIDLE": KEEPALIVE_IDLE_S,
+        "TCP_KEEPALIVE": KEEPALIVE_IDLE_S,  # macOS's name for TCP_KEEPIDLE
+        "TCP_USER_TIMEOUT": round(ack_timeout_s * 1000),
+    }
+    keepalive = (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    return _new_session(config, retry, socket_options=[keepalive, *_keep_supported(tcp_options)])
+
+
+def _keep_supported(tcp_options: dict[str, int]) -> list[SocketOption]:
+    """Return the TCP options that this system accepts. Any other would fail every connection."""
+    supported: list[SocketOption] = []
+    with socket.socket() as trial:
+        for name, value in tcp_options.items():
+            with contextlib.suppress(AttributeError, OSError):
+                option = (socket.IPPROTO_TCP, getattr(socket, name), value)
+                trial.setsockopt(*option)
+                supported.append(option)
+    return supported
+
+
+def _new_session(
+    config: Config, retry: Retry | int, socket_options: list[SocketOption]
+) -> requests.Session:
+    adapter = HTTPAdapter(pool_connections=MAX_PEERS, max_retries=retry)
+    pool_options = adapter.poolmanager.connection_pool_kw
+    pool_options["socket_options"] = [*HTTPConnection.default_socket_options, *socket_options]
+    if config.tls_ca:
+        # Nodes connect to each other by IP address, which certificates seldom list. So verify the
+        # issuer but not the hostname. Message signatures still authenticate peers.
+        pool_options["assert_hostname"] = False
+
+    session = requests.Session()
+    for scheme in ("http://", "https://"):
+        session.mount(scheme, adapter)
+    return session

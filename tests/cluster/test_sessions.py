@@ -1,0 +1,97 @@
+"""The connections between nodes: they are reused, and replaced if they die silently."""
+
+import ctypes
+import socket
+import struct
+import sys
+
+import pytest
+
+from counter.cluster import transport
+from counter.cluster.protocol import SYNC
+from counter.cluster.sessions import MAX_POOLED_ROWS, new_pooled_session
+from counter.cluster.signing import Signer
+from counter.config import Config
+from counter.errors import PeerError
+from replication import new_retry
+from tests.cluster.fakes import new_idle_node, new_member, new_message, respond
+from tests.helpers import HOUR, apply
+
+only_on_linux = pytest.mark.skipif(sys.platform != "linux", reason="requires TCP_USER_TIMEOUT")
+SO_ATTACH_FILTER = 26
+BPF_RET = 0x06
+
+
+def drop_incoming_packets(connection):
+    """Make Linux discard a socket's packets without acknowledging them, as a firewall would."""
+    accept_nothing = ctypes.create_string_buffer(struct.pack("HBBI", BPF_RET, 0, 0, 0))
+    program = struct.pack("HP", 1, ctypes.addressof(accept_nothing))
+    connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+
+
+def send_sync(session, node):
+    """Send a sync, with a timeout so long that only the socket can notice a dead connection."""
+    message = new_message(receiver=node.app.cluster.peers.own.id)
+    config = Config()
+    transport.post(session, node.address, SYNC, message, HOUR, config=config, signer=Signer(config))
+
+
+def get_pool(session):
+    pools = session.get_adapter("http://").poolmanager.pools
+    [key] = pools.keys()
+    return pools[key]
+
+
+def list_socket_options(session):
+    options = session.get_adapter("http://").poolmanager.connection_pool_kw["socket_options"]
+    return [(level, name) for level, name, _value in options]
+
+
+def test_a_pooled_session_keeps_its_connection(node):
+    with new_pooled_session(Config(), new_retry(backoff_s=0)) as session:
+        for _ in range(3):
+            send_sync(session, node)
+        pool = get_pool(session)
+        assert (pool.num_requests, pool.num_connections) == (3, 1)
+        assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE) in list_socket_options(session)
+
+
+@only_on_linux
+def test_a_connection_that_has_died_silently_is_replaced(node):
+    with new_pooled_session(Config(), new_retry(backoff_s=0)) as session:
+        send_sync(session, node)
+        for connection in list(node.server.connections._slots):
+            drop_incoming_packets(connection)
+
+        send_sync(session, node)
+
+        assert get_pool(session).num_requests == 3  # The second sync has needed a retry.
+
+
+@only_on_linux
+@pytest.mark.parametrize(("rows", "may_stall"), [(1, False), (MAX_POOLED_ROWS + 1, True)])
+def test_only_a_large_sync_may_stall_and_both_kinds_are_retried(rows, may_stall):
+    sessions = []
+
+    def post(session, *_arguments):
+        sessions.append(session)
+        raise PeerError("lost")
+
+    node = new_idle_node(post)
+    peer = new_member()
+    respond(node, new_message(peer))
+    node.cluster.record_join()
+    apply(node.store, {f"c{number}": 1 for number in range(rows)})
+    node.replicator.sync(peer.id)
+
+    [session] = sessions
+    has_timeout = (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) in list_socket_options(session)
+    assert has_timeout != may_stall
+    assert session.get_adapter("http://").max_retries.total > 0
+
+
+def test_a_socket_option_that_the_system_refuses_is_left_out(node, monkeypatch):
+    monkeypatch.setattr(socket, "TCP_KEEPIDLE", 9999, raising=False)
+    longest_timeout = Config(peer_timeout=10_000_000)
+    with new_pooled_session(longest_timeout, new_retry(backoff_s=0)) as session:
+        send_sync(session, node)
