@@ -95,6 +95,13 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is returning {{ $labels.status }}."}
 
+      # Every node finds the same conflict, so one alert covers the cluster.
+      - alert: CounterKeyConflict
+        expr: max by (job) (increase(counter_key_conflicts_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Two nodes have counted different requests under one idempotency key."
+
       - alert: CounterDataNotSaved
         expr: counter_data_ok == 0 or counter_data_lag_seconds > 10
         for: 1m

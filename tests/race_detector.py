@@ -46,6 +46,8 @@ class RaceDetector:
         self.guard(node.replicator, self.declare(node.replicator), writes=["failed_syncs"])
         self.guard(node.monitor, self.declare(node.monitor), ["_responses", "_durations"])
         self.guard(node.monitor.refusals, self.declare(node.monitor.refusals), ["_refused_at"])
+        reuse = node.monitor.key_reuse
+        self.guard(reuse, self.declare(reuse), writes=vars(reuse))
         if node.data_file:
             self.guard(node.data_file, self.declare(node.data_file), writes=vars(node.data_file))
         return node

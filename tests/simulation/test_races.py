@@ -46,6 +46,7 @@ def test_writes_replication_and_cleanup(network, disks, short_lifetimes, trio, m
     for node in trio:
         assert node.request("POST /increments", {"a": 1, "b@1m": 2}, key="k").status == 200
         assert node.request("POST /increment/seats?max=5&strict=true").status == 200
+    assert trio[0].request("POST /increments", {"a": 1, "b@1m": 2}, key="k").status == 200
     assert trio[0].request("POST /reset/seats?to=1").status == 200
     assert trio[0].request("DELETE /count/a").status == 200
     network.wait_until(lambda: trio[0].store.usage().garbage_rows == 0)
