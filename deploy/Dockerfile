@@ -1,10 +1,12 @@
 # The server and the `counter` command. docs/guides/containers.md covers Compose and Kubernetes.
-# Without either, run this from the project root on each machine, with the same secret:
+# Without either, run this from the project root on each machine, with the same files `secret` and
+# `tokens`, which docs/guides/security.md shows how to create:
 #
 #     docker build -f deploy/Dockerfile -t counter-server .
-#     docker run --network host --user "$(id -u):65532" -v "$PWD/secret:/secret:ro" -v counter:/data \
-#         counter-server --host :: --secret-file /secret --data /data/counter.db \
-#         --peers box1:8080,box2:8080,box3:8080
+#     docker run --network host --user "$(id -u):65532" -v counter:/data \
+#         -v "$PWD/secret:/secret:ro" -v "$PWD/tokens:/tokens:ro" \
+#         counter-server --host :: --secret-file /secret --token-file /tokens \
+#         --data /data/counter.db --peers box1:8080,box2:8080,box3:8080
 
 FROM python:3.13.18-slim-bookworm
 

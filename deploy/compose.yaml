@@ -12,6 +12,9 @@ x-node: &node
     COUNTER_DATA: /data/counter.db
     COUNTER_SECRET_FILE: /run/secrets/counter
     COUNTER_PEERS: node1:8080,node2:8080,node3:8080
+    # These nodes have no tokens, because their ports are published only on 127.0.0.1. Before you
+    # publish them to other machines, add compose.tls.yaml, which requires tokens.
+    COUNTER_INSECURE: "true"
   # The mounted secret keeps its owner and mode from the host.
   user: ${OWNER:-1000}:65532
   secrets: [counter]

@@ -15,8 +15,10 @@ from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 
+from counter.config import Config
 from counter.errors import ConfigError, Reason, Rejected
 from counter.model.names import Name, parse_suffix
+from counter.process.system import is_loopback
 
 PERMISSIONS = ("read", "write", "count")
 EVERYONE = "-"  # In place of a token, this grants a permission to all callers.
@@ -118,6 +120,19 @@ class Tokens:
             for token, lines in lines_by_token.items()
         }
         self._anonymous = _build_grant(public_lines, is_anonymous=True)
+
+
+def describe_open_access(config: Config) -> str | None:
+    """Return a warning if other machines can use this node without a token, or else None.
+
+    Such a node still starts, because clusters from before 5.2 must be able to upgrade.
+    """
+    if is_loopback(config.host) or config.token_file or config.insecure:
+        return None
+    return (
+        "lets anyone on the network read, change and delete every counter; give your clients a"
+        " token and then add --token-file, or add --insecure if you trust the network"
+    )
 
 
 def _hash(token: str) -> bytes:

@@ -63,16 +63,16 @@ def start_docker(start_daemon):
 
 @pytest.fixture(scope="module")
 def shell():
-    """A shell in which the operator has created the nodes' secret."""
+    """A shell in which the operator has created the nodes' secret and a token."""
     shell = Shell(Path("/var/lib/operator"))  # This vanishes with the test's namespaces.
-    shell.follow("Docker Compose and Kubernetes")
+    shell.create_secret_and_token()
     return shell
 
 
 @pytest.fixture
-def traffic(urls, record_property):
+def traffic(shell, urls, record_property):
     """Traffic that is flowing. The test's figures are printed at the end of the run."""
-    with Traffic(urls) as traffic:
+    with Traffic(urls, **shell.get_token_options()) as traffic:
         traffic.wait_until_well()
         yield traffic
     record_property("traffic", traffic.summarize())

@@ -104,3 +104,51 @@ def test_roll_out_stops_if_the_pods_would_get_a_longer_tag(tag, status):
     result = subprocess.run(["bash", "-c", line, script], capture_output=True, text=True)
     assert result.returncode == status
     assert ("remove any digest" in result.stderr) == (status != 0)
+
+
+def roll_out(base, *, pods, secret):
+    """Run kubernetes/roll-out, given the options of the running pods and the data of the Secret."""
+    Path("kustomization.yaml").write_text(f"resources: [{base}]")
+    line = f"""
+        docker() {{ :; }}
+        kubectl() {{
+            case "$*" in
+                "get statefulset"*) printf '{pods}';;
+                "get secret"*) printf '{secret}';;
+                kustomize*)
+                    grep -q no-tokens kustomization.yaml || echo COUNTER_TOKEN_FILE
+                    printf '%s\\n' COUNTER_HOST 'image: example/counter:2';;
+                *) echo "$*";;
+            esac
+        }}
+        export -f docker kubectl; "$0" example/counter:2
+    """
+    script = PROGRAM.parent / "deploy/kubernetes/roll-out"
+    return subprocess.run(["bash", "-c", line, script], capture_output=True, text=True)
+
+
+@pytest.mark.parametrize(
+    ("pods", "base"),
+    [("COUNTER_HOST", "kubernetes/no-tokens"), ("COUNTER_TOKEN_FILE", "kubernetes/base")],
+)
+def test_roll_out_switches_tokens_neither_on_nor_off(pods, base):
+    result = roll_out("kubernetes/base", pods=pods, secret='"secret" "tokens"')
+    assert "apply -k ." in result.stdout
+    assert Path("kustomization.yaml").read_text() == f"resources: [{base}]"
+    assert ("enable-tokens" in result.stderr) == (base == "kubernetes/no-tokens")
+
+
+@pytest.mark.parametrize(
+    ("base", "pods", "secret", "error"),
+    [
+        ("../my-overlay", "COUNTER_HOST", '"secret"', "this would switch on tokens"),
+        ("kubernetes/no-tokens", "COUNTER_TOKEN_FILE", '"secret"', "this would switch off tokens"),
+        ("kubernetes/base", "", '"secret"', "the Secret counter has no tokens"),
+        ("kubernetes/base", "", "", "create the files secret and tokens"),
+    ],
+)
+def test_roll_out_applies_nothing_that_would_change_who_has_access(base, pods, secret, error):
+    result = roll_out(base, pods=pods, secret=secret)
+    assert result.returncode == 1
+    assert error in result.stderr
+    assert result.stdout == ""

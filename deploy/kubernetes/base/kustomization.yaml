@@ -1,4 +1,4 @@
-# Three nodes, each with a volume. See docs/guides/containers.md.
+# Three nodes, each with a volume, that require tokens. See docs/guides/containers.md.
 
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -1,0 +1,18 @@
+# Removes the tokens from ../base, so that any pod can read and delete every counter. ../roll-out
+# uses this for a cluster from before 5.2, whose clients have no token, until you run
+# ../enable-tokens. See docs/guides/containers.md.
+
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources: [../base]
+patches:
+  - patch: |
+      apiVersion: apps/v1
+      kind: StatefulSet
+      metadata: {name: counter}
+      spec:
+        template:
+          spec:
+            containers:
+              - name: counter
+                env: [{name: COUNTER_TOKEN_FILE, $patch: delete}]
