@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is returning {{ $labels.status }}."}
 
-      # Every node finds the same conflict, so one alert covers the cluster.
+      # Several nodes find the same conflict, so one alert covers the cluster.
       - alert: CounterKeyConflict
         expr: max by (job) (increase(counter_key_conflicts_total[1h])) > 0
         labels: {severity: warning}

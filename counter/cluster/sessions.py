@@ -7,11 +7,12 @@ The next request would wait for its whole timeout. So a pooled session sets two 
 
     TCP keepalive       Sends a probe on an idle connection, so that firewalls keep it.
     TCP_USER_TIMEOUT    Closes a connection if the peer's kernel does not acknowledge a request in
-                        time (RFC 5482; Linux only). urllib3 then retries on a new connection.
+                        time (Linux only). urllib3 then retries on a new connection. It also limits
+                        how long an attempt to connect may take.
 
 That timeout also fires if the peer's receive buffer stays full because the peer is too busy to
 read, or if a lossy link stalls. The request then starts over, and a very large one might never
-finish. So only requests of up to MAX_POOLED_ROWS rows should use a pooled session.
+finish. So a request should not use a pooled session if it is_large().
 """
 
 import contextlib
@@ -22,14 +23,16 @@ from requests.adapters import HTTPAdapter
 from urllib3 import Retry
 from urllib3.connection import HTTPConnection
 
-from counter.cluster.protocol import MAX_PEERS
+from counter.cluster.protocol import MAX_PEERS, Message
 from counter.config import Config
 
 MAX_POOLED_ROWS = 2000  # Merging this many rows costs much more than opening a connection.
-# This is longer than a sync waits for a response, so a lost probe can only end an idle connection.
-KEEPALIVE_IDLE_S = 30
 MIN_ACK_TIMEOUT_S = 1.0
 MAX_ACK_TIMEOUT_S = 60.0
+
+# With TCP_USER_TIMEOUT, a single lost probe closes the connection. That must not happen during a
+# sync, so the probes begin only after a longer silence than a sync would wait for.
+KEEPALIVE_IDLE_S = 30
 
 SocketOption = tuple[int, int, int | bytes]  # the arguments of socket.setsockopt()
 
@@ -47,8 +50,8 @@ def new_plain_session(config: Config, retry: Retry | int = 0) -> requests.Sessio
 
 def new_pooled_session(config: Config, retry: Retry) -> requests.Session:
     """Return a session that reuses its connections, and replaces any that have died silently."""
-    # The default of 1.7 s leaves time for a retry within a client's default timeout of 5 s. On a
-    # slower network, the operator has to raise --peer-timeout anyway, for the heartbeats.
+    # A third of the default --peer-timeout is 1.7 s, which leaves time for a retry before a waiting
+    # request times out after 5 s. On a slower network, the heartbeats need a higher value too.
     ack_timeout_s = min(max(MIN_ACK_TIMEOUT_S, config.peer_timeout / 3), MAX_ACK_TIMEOUT_S)
     tcp_options = {
         "TCP_KEEPIDLE": KEEPALIVE_IDLE_S,
@@ -57,6 +60,11 @@ def new_pooled_session(config: Config, retry: Retry) -> requests.Session:
     }
     keepalive = (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     return _new_session(config, retry, socket_options=[keepalive, *_keep_supported(tcp_options)])
+
+
+def is_large(message: Message) -> bool:
+    """Return whether a sync may take long to upload. A big batch's record counts as many rows."""
+    return len(message.rows or []) + sum(page.size for page in message.pages) > MAX_POOLED_ROWS
 
 
 def _keep_supported(tcp_options: dict[str, int]) -> list[SocketOption]:

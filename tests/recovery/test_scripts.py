@@ -116,7 +116,8 @@ def roll_out(base, *, pods, secret):
                 "get statefulset"*) printf '{pods}';;
                 "get secret"*) printf '{secret}';;
                 kustomize*)
-                    grep -q no-tokens kustomization.yaml || echo COUNTER_TOKEN_FILE
+                    grep -q no-tokens kustomization.yaml ||
+                        echo '{{name: COUNTER_TOKEN_FILE, value: /run/secrets/counter/tokens}}'
                     printf '%s\\n' COUNTER_HOST 'image: example/counter:2';;
                 *) echo "$*";;
             esac
@@ -144,6 +145,7 @@ def test_roll_out_switches_tokens_neither_on_nor_off(pods, base):
         ("../my-overlay", "COUNTER_HOST", '"secret"', "this would switch on tokens"),
         ("kubernetes/no-tokens", "COUNTER_TOKEN_FILE", '"secret"', "this would switch off tokens"),
         ("kubernetes/base", "", '"secret"', "the Secret counter has no tokens"),
+        ("kubernetes/base", "COUNTER_TOKEN_FILE", '"secret"', "the Secret counter has no tokens"),
         ("kubernetes/base", "", "", "create the files secret and tokens"),
     ],
 )
