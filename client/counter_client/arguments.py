@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from datetime import date
 from decimal import Decimal
 from numbers import Number, Real
-from typing import SupportsIndex, TypeVar
+from typing import SupportsIndex, TypeGuard, TypeVar, cast
 from uuid import UUID
 
 T = TypeVar("T")
@@ -35,20 +35,24 @@ def to_str(argument: str, value: str) -> str:
 
 
 def require_time(argument: str, value: object) -> None:
-    if isinstance(value, bool) or not isinstance(value, date | str | float | SupportsIndex):
+    if isinstance(value, bool) or not (isinstance(value, date | str | float) or _is_integer(value)):
         raise TypeError(f'`{argument}` must be a datetime, a date or a month such as "2026-11"')
+
+
+def _is_integer(value: object) -> TypeGuard[SupportsIndex]:
+    return hasattr(value, "__index__")  # isinstance(value, SupportsIndex) is 100 times as slow.
 
 
 def to_integer(argument: str, value: object) -> int:
     """Return any exact integer, such as one of numpy's, as an int."""
-    if isinstance(value, bool) or not isinstance(value, SupportsIndex):
+    if isinstance(value, bool) or not _is_integer(value):
         raise TypeError(f"`{argument}` must be an integer, not {value!r}")
     return operator.index(value)
 
 
 def to_amount(argument: str, value: object) -> int:
     """Like to_integer(), but the error for a fraction advises a smaller unit."""
-    if isinstance(value, Number) and not isinstance(value, SupportsIndex):
+    if isinstance(value, Number) and not _is_integer(value):
         raise TypeError(
             f"`{argument}` must be an integer, not {value!r}; count fractions in a smaller unit,"
             " such as billionths of a dollar"
@@ -91,8 +95,8 @@ def to_dict(argument: str, pairs: Iterable[tuple[str, T]]) -> dict[str, T]:
 
 def to_id(argument: str, value: Id) -> str:
     """Return an id as text. It may be given as a str, an integer or a UUID."""
-    if isinstance(value, SupportsIndex):
+    if _is_integer(value):
         return str(to_integer(argument, value))
     if value in ("", None):
         raise ValueError("the id is empty; give each event or payment an id of its own")
-    return str(value) if isinstance(value, UUID) else to_str(argument, value)
+    return str(value) if isinstance(value, UUID) else to_str(argument, cast(str, value))
