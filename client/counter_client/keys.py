@@ -44,11 +44,15 @@ class IdempotencyKey:
         if self.pinned_clock_offset is None:
             self.pinned_clock_offset = clock_offset
 
+    def format_time(self, clock_offset: float) -> str:
+        """Return `first_sent_at` by the clock of a cluster that is `clock_offset` seconds ahead."""
+        return f"{self.first_sent_at + clock_offset:.3f}"
+
     def to_headers(self, clock_offset: float) -> dict[str, str]:
         """Return the key's headers, for a cluster whose clock is `clock_offset` seconds ahead."""
         headers = {
             "Idempotency-Key": self.text,
-            "Idempotency-Time": f"{self.first_sent_at + clock_offset:.3f}",
+            "Idempotency-Time": self.format_time(clock_offset),
         }
         if self.ttl is not None:
             headers["Idempotency-TTL"] = str(math.ceil(self.ttl))

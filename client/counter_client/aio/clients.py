@@ -164,6 +164,7 @@ class AsyncMeter:
         self._dispatcher = counters._dispatcher
 
     record = async_write(Meter.record, Workload.CONFIRMED_WRITE)
+    record_many = async_write(Meter.record_many, Workload.CONFIRMED_WRITE)
     add_credit = async_write(Meter.add_credit, Workload.CONFIRMED_WRITE)
     spend_credit = async_write(Meter.spend_credit, Workload.STRICT_WRITE)
     erase_customer = async_write(Meter.erase_customer, Workload.SLOW_READ)  # It makes fresh reads.

@@ -40,6 +40,7 @@ from ..arguments import to_float
 from ..client import PAGE_SIZE, STRICT_KEY_TTL_S, Counters
 from ..errors import NotSafeYet, Refused, Unreachable
 from ..keys import generate_key
+from ..meter import EventsRefused
 from ..process import ProcessLocal
 
 log = logging.getLogger("counter_client")
@@ -271,7 +272,7 @@ class Pool:
             self._check_expiry(call)
             result = call.context.run(call.function)
         except BaseException as error:  # The future passes every error on to the caller.
-            if isinstance(error, Refused | NotSafeYet):
+            if isinstance(error, Refused | NotSafeYet | EventsRefused):
                 self._last_response_at = time.monotonic()
             call.future.set_exception(error)
         else:

@@ -1,6 +1,8 @@
 """Usage metering for billing.
 
 meter.py       `Meter`, the public class. Start here.
+events.py      An event, the write that records it, and its result.
+bulk.py        Sends many events in one request, for `Meter.record_many`.
 naming.py      The counters that a meter keeps for each customer.
 thresholds.py  Reports each threshold once, even if several events reach it at the same time.
 usage.py       Reads usage and active users for an invoice.
@@ -8,10 +10,11 @@ periods.py     Reads usage that was recorded before and after a change of the bi
 spellings.py   Detects customer ids that another service has escaped differently.
 """
 
-from .meter import Meter, Recorded
+from .events import Event, EventsRefused, Recorded, RefusedEvent
+from .meter import Meter
 from .usage import UsageKey
 
-__all__ = ["Meter", "Recorded", "UsageKey"]
+__all__ = ["Event", "EventsRefused", "Meter", "Recorded", "RefusedEvent", "UsageKey"]
 
 # Job queues pickle results, and a pickle names the class's module. During a deploy, its reader may
 # still have version 5.1.0, which knows the class only as counter_client.meter.Recorded.

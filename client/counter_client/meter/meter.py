@@ -9,13 +9,12 @@ naming.py lists those counters.
 import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import SupportsIndex
 
 from ..arguments import (
     Id,
-    require_time,
     require_type,
     to_acks,
     to_amount,
@@ -25,9 +24,17 @@ from ..arguments import (
     to_str,
 )
 from ..client import Counters
-from ..errors import CounterError
+from ..errors import CounterError, Refused
 from ..values import Bounded, Time, WriteOptions
-from . import naming, spellings
+from . import bulk, naming, spellings
+from .events import (
+    Event,
+    Recorded,
+    RefusedEvent,
+    build_batch,
+    require_aware_time,
+    summarize_refusals,
+)
 from .thresholds import claim_thresholds
 from .usage import UsageKey, read_active_users, read_late_usage, read_usage
 
@@ -52,22 +59,6 @@ ADVICE_BY_PROBLEM = {
         "in its original period, also pass the original time as `at`"
     ),
 }
-
-
-@dataclass(frozen=True)
-class Recorded:
-    """The result of `Meter.record`.
-
-    Attributes:
-        total: The customer's usage in the event's period, over all dimensions. Usage that was
-            recorded with another `period` is not included.
-        balance: The customer's credit. A negative balance is a debt.
-        crossed: The thresholds to notify the customer of, lowest first.
-    """
-
-    total: int
-    balance: int
-    crossed: list[int]
 
 
 class Meter:
@@ -163,37 +154,74 @@ class Meter:
             Refused: The event is invalid or older than `max_age`, or its id has been recorded
                 with other values.
         """
-        key = naming.create_key(self._schema.name, customer, to_id("event_id", event_id))
-        amount = to_amount("amount", amount)
-        cost = to_amount("cost", cost)
+        event = Event(
+            event_id,
+            customer,
+            amount,
+            time=time,
+            dimensions=dimensions,
+            user=user,
+            cost=cost,
+            at=at,
+        )
+        batch = build_batch(self._schema, event)
         checked_thresholds = {
             to_integer("thresholds", each) for each in to_list("thresholds", thresholds)
         }
-        if at is None:
-            at = time
-        else:
-            require_time("at", at)
-        total_name = self._schema.total_name(customer)
-        balance_name = naming.balance_name(customer)
 
-        # If the nodes use access tokens, an idempotency key is scoped by the batch's alphabetically
-        # first counter. So include the balance even if the cost is 0. Otherwise the same event,
-        # sent with and without a cost, could fall into two scopes and count twice.
-        batch: dict[str, int | str] = {
-            self._schema.usage_name(customer, dimensions or {}): amount,
-            total_name: amount,
-            balance_name: -cost,
-        }
-        if user is not None:
-            require_type("user", user, str)
-            batch[self._schema.users_name(customer)] = user
-
-        counts = self._write_once(batch, key=key, time=time, at=at)
-        total = counts[total_name]
-        reached = {threshold for threshold in checked_thresholds if threshold <= total}
+        counts = self._write_once(batch.amounts, key=batch.key, time=time, at=batch.at)
+        result = batch.to_result(counts)
+        reached = {threshold for threshold in checked_thresholds if threshold <= result.total}
         markers = {each: self._schema.marker_name(customer, each) for each in reached}
-        crossed = claim_thresholds(self._counters, markers, at, self._write_options)
-        return Recorded(total=total, balance=counts[balance_name], crossed=crossed)
+        crossed = claim_thresholds(self._counters, markers, batch.at, self._write_options)
+        return replace(result, crossed=crossed)
+
+    def record_many(self, events: Iterable[Event]) -> list[Recorded]:
+        """Record any number of events as `record` would, and return their results in order.
+
+        This is many times as fast, because up to 100 events share a request. Each request gets the
+        client's whole deadline. It needs nodes of version 5.2 or later.
+
+        After any `CounterError` other than `EventsRefused`, repeat the call. No event will count
+        twice, even if you pass it with other events or to `record`.
+
+        Raises:
+            EventsRefused: Some events are invalid or were refused, and the error lists them. All
+                others have been recorded.
+        """
+        events = to_list("events", events)
+        for event in events:
+            require_type("events", event, Event)
+
+        key_ttl = self._max_age.total_seconds()
+        batches = {}  # The valid events, by index.
+        encoded = []
+        refused = []
+        for index, event in enumerate(events):
+            try:
+                batch = build_batch(self._schema, event)
+                encoded.append(bulk.encode_event(self._counters, batch, key_ttl))
+                batches[index] = batch
+            except (TypeError, ValueError) as error:
+                refused.append(RefusedEvent(index, event, error))
+
+        try:
+            outcomes = bulk.send_events(self._counters, encoded, self._write_options)
+        except CounterError as error:
+            self._add_advice(error)
+            raise
+
+        results = {}
+        for (index, batch), outcome in zip(batches.items(), outcomes, strict=True):
+            if isinstance(outcome, Refused):
+                self._add_advice(outcome)
+                refused.append(RefusedEvent(index, events[index], outcome))
+            else:
+                results[index] = batch.to_result(outcome)
+
+        if refused:
+            raise summarize_refusals(refused, [results.get(index) for index in range(len(events))])
+        return list(results.values())
 
     def usage(self, customer: str | None = None, *, at: Time) -> dict[UsageKey, int]:
         """Return a period's usage, such as {("acme", "large"): 1200}, leaving out zeros.
@@ -343,19 +371,20 @@ class Meter:
         The idempotency key is dated with the event's `time`, and has `max_age` as its TTL. So a
         duplicate is either recognized or, once its key has been forgotten, refused as too old.
         """
-        require_type("time", time, datetime)
-        if time.utcoffset() is None:
-            raise ValueError("`time` needs a time zone, as in datetime.now(timezone.utc)")
-
+        require_aware_time(time)
         options = self._write_options | WriteOptions(
             key=key, key_ttl=self._max_age.total_seconds(), key_time=time, strict=strict
         )
         try:
             return self._counters.increment_many(batch, at=at, **options)
         except CounterError as error:
-            if advice := ADVICE_BY_PROBLEM.get(error.type):
-                error.args = (advice.format(days=self._max_age / timedelta(days=1)),)
+            self._add_advice(error)
             raise
+
+    def _add_advice(self, error: CounterError) -> None:
+        """Replace an error's message, if the meter has better advice than the node."""
+        if advice := ADVICE_BY_PROBLEM.get(error.type):
+            error.args = (advice.format(days=self._max_age / timedelta(days=1)),)
 
     def _list_counters(self, root: str, customer: str) -> list[str]:
         """Return a customer's counters under a root, however they are percent-encoded."""

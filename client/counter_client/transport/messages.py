@@ -26,6 +26,7 @@ class Request:
         is_report: The request reads many counters, so an attempt may exceed the usual timeout.
         is_lenient: The request is a batch. Instead of rejecting the whole batch if some entries are
             invalid, the node should skip those entries and list them in its response.
+        has_events: The body is a list of events, which each have their own idempotency key.
         is_stream: The response is a stream of server-sent events, returned as `Response.stream`.
         is_spooled: The response may be large, so its body is downloaded to temporary files (see
             spool.py) and returned as `Response.pieces`.
@@ -38,6 +39,7 @@ class Request:
     key: IdempotencyKey | None = None
     is_report: bool = False
     is_lenient: bool = False
+    has_events: bool = False
     is_stream: bool = False
     is_spooled: bool = False
 
@@ -45,6 +47,11 @@ class Request:
     def is_write(self) -> bool:
         """Whether the request may change something."""
         return self.method != "GET"
+
+    @property
+    def is_idempotent(self) -> bool:
+        """Whether the nodes would recognize a retry of this write."""
+        return self.key is not None or self.has_events
 
     @property
     def peer_wait(self) -> float | None:

@@ -24,7 +24,10 @@ NODE_CONTENT_TYPES = ("application/", "text/csv", "text/event-stream")
 # A node could not reach the peers that it needed for a fresh read or a strict write.
 PEER_PROBLEMS = ("/problems/peers-dead", "/problems/peers-late")
 
-# A node's 503 has one of these types. Any other 503 comes from a proxy.
+# A node has become unavailable after it had counted some of a request's events.
+INTERRUPTED = "/problems/interrupted"
+
+# Otherwise, a node's 503 has one of these types. Any other 503 comes from a proxy.
 UNAVAILABLE_PROBLEMS = (
     "/problems/not-ready",
     "/problems/stopping",
@@ -32,6 +35,8 @@ UNAVAILABLE_PROBLEMS = (
     "/problems/keys-full",
     "/problems/connections-full",
 )
+
+EVENTS_UNSUPPORTED = "POST /events was not found; upgrade the nodes to 5.2, and check any proxy"
 
 Fields = Mapping[str, Any]
 
@@ -60,6 +65,22 @@ def parse_receipt(response: Response, rows: list[AnyRow]) -> Receipt:
 
     is_confirmed = response.status == HTTPStatus.OK
     return Receipt(rejected=rejected, replayed=response.is_replay, confirmed=is_confirmed)
+
+
+def parse_outcomes(response: Response) -> list[dict[str, int] | Refused]:
+    """Return the new counts or the error of each event in a response to POST /events."""
+    outcomes: list[dict[str, int] | Refused] = []
+    for fields in response.fields["events"]:
+        if fields["status"] == HTTPStatus.OK:
+            outcomes.append(fields["counts"])
+        else:
+            error = Refused(fields["detail"])
+            error.status = fields["status"]
+            error.type = fields["type"]
+            error.detail = fields["detail"]
+            error.node_time = fields.get("time")
+            outcomes.append(error)
+    return outcomes
 
 
 def parse_count(value: int, fields: Fields) -> Count:
@@ -140,6 +161,8 @@ def check_response(request: Request, response: Response) -> None:
         # The caller needs the list of skipped entries, even if `acks` or `durable` timed out.
         if status == HTTPStatus.ACCEPTED and request.is_lenient:
             return
+        if status == HTTPStatus.MULTI_STATUS and request.has_events:
+            return
 
     error = create_error(request, response)
     error.status = response.status
@@ -160,7 +183,9 @@ def create_error(request: Request, response: Response) -> CounterError:
         return create_not_safe_yet(response)
     if status == HTTPStatus.REQUEST_TIMEOUT:
         return Unreachable(detail)
-    if status == HTTPStatus.SERVICE_UNAVAILABLE:
+    if status == HTTPStatus.NOT_FOUND and request.has_events:
+        return Refused(EVENTS_UNSUPPORTED)
+    if status == HTTPStatus.SERVICE_UNAVAILABLE and problem_type != INTERRUPTED:
         if problem_type in UNAVAILABLE_PROBLEMS:
             return Unreachable(detail)
         if response.content_type.startswith("application/"):

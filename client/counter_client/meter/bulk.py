@@ -1,0 +1,86 @@
+"""Sends the events of `Meter.record_many` to POST /events, in as few requests as possible.
+
+Each event has its own idempotency key, which is the one that `Meter.record` would send. So a
+request, or the whole call, can be repeated, even with the events in another order or grouping.
+"""
+
+import json
+import math
+from collections.abc import Iterator
+
+from ..client import Counters
+from ..errors import MayHaveCounted, NotCounted, NotSafeYet, Refused
+from ..transport import results
+from ..transport.messages import Request
+from ..values import MAX_BATCH_BYTES, NO_KEY, WriteOptions, to_text
+from .events import Batch
+
+MAX_EVENTS = 100  # Nodes refuse more in one request.
+
+
+def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
+    """Return an event as JSON. Raises TypeError or ValueError if no request could carry it."""
+    key = counters._create_key(batch.key, ttl=key_ttl, first_sent_at=batch.time)
+    clock_offset = key.pinned_clock_offset or 0.0  # An event's time is corrected only once.
+    fields = {
+        "amounts": batch.amounts,
+        "at": to_text("at", batch.at),
+        "idempotency_key": key.text,
+        "idempotency_time": key.format_time(clock_offset),
+        "idempotency_ttl": math.ceil(key_ttl),
+    }
+    text = json.dumps(fields)
+    if len(text) > MAX_BATCH_BYTES:
+        raise ValueError("the event is too large; shorten its user or its dimensions")
+    return text
+
+
+def send_events(
+    counters: Counters, events: list[str], options: WriteOptions
+) -> list[dict[str, int] | Refused]:
+    """Send encoded events in order, and return the new counts or the error of each.
+
+    Raises:
+        CounterError: A request has failed. The class describes the whole call, so it is neither
+            `NotCounted` after an earlier request has succeeded, nor `NotSafeYet` ("counted")
+            while later requests have not been sent.
+    """
+    outcomes: list[dict[str, int] | Refused] = []
+    for group in _split(events):
+        body = f'{{"events": [{",".join(group)}]}}'.encode()
+        request = Request("POST", "/events", body=body, has_events=True)
+        try:
+            response = counters._write(request, **(options | WriteOptions(key=NO_KEY)))
+        except NotCounted as error:
+            if outcomes:
+                raise _partly_recorded(error) from error
+            raise
+        except NotSafeYet as error:
+            if len(outcomes) + len(group) < len(events):
+                raise _partly_recorded(error) from error
+            raise
+        outcomes += results.parse_outcomes(response)
+    return outcomes
+
+
+def _split(events: list[str]) -> Iterator[list[str]]:
+    """Split encoded events, in order, into lists that each fit in one request."""
+    group: list[str] = []
+    group_bytes = 0
+    for event in events:
+        if len(group) == MAX_EVENTS or group_bytes + len(event) > MAX_BATCH_BYTES:
+            yield group
+            group = []
+            group_bytes = 0
+        group.append(event)
+        group_bytes += len(event)
+    if group:
+        yield group
+
+
+def _partly_recorded(cause: NotCounted | NotSafeYet) -> MayHaveCounted:
+    error = MayHaveCounted(f"only some of the events were sent, so repeat the call: {cause}")
+    error.type = cause.type
+    error.tries = cause.tries
+    error.retry_after = cause.retry_after
+    return error

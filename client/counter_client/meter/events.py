@@ -1,0 +1,150 @@
+"""A meter's events: what the caller passes, what is written, and what the caller gets back."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
+from datetime import datetime
+from typing import SupportsIndex
+
+from ..arguments import Id, require_time, require_type, to_amount, to_id
+from ..errors import CounterError, Refused
+from ..values import Time
+from . import naming
+
+
+@dataclass
+class Event:
+    """An event for `Meter.record_many`. `Meter.record` describes the attributes.
+
+    They are checked only when the event is recorded, so that a bad event cannot stop the others.
+    """
+
+    event_id: Id
+    customer: str
+    amount: SupportsIndex
+    _: KW_ONLY
+    time: datetime
+    dimensions: Mapping[str, str] | None = None
+    user: str | None = None
+    cost: SupportsIndex = 0
+    at: Time | None = None
+
+    def __post_init__(self) -> None:
+        # The caller may reuse one dict for all of its events, as it could with `Meter.record`.
+        if isinstance(self.dimensions, dict):
+            self.dimensions = dict(self.dimensions)
+
+
+@dataclass(frozen=True)
+class Recorded:
+    """The result of recording an event.
+
+    Attributes:
+        total: The customer's usage in the event's period, over all dimensions. Usage that was
+            recorded with another `period` is not included.
+        balance: The customer's credit. A negative balance is a debt.
+        crossed: The thresholds to notify the customer of, lowest first.
+    """
+
+    total: int
+    balance: int
+    crossed: list[int]
+
+
+@dataclass(frozen=True)
+class RefusedEvent:
+    """An event that `Meter.record_many` could not record.
+
+    Attributes:
+        index: The event's position among those that were passed, from 0.
+        event: The event.
+        error: What `Meter.record` would have raised for the event.
+    """
+
+    index: int
+    event: Event
+    error: Refused | TypeError | ValueError
+
+
+class EventsRefused(CounterError):
+    """`Meter.record_many` could not record some events. All others have counted, and are safe.
+
+    Attributes:
+        refused: The events to set aside, in order, each with its error.
+        results: The result of every event that was passed, or None for a refused one.
+    """
+
+    refused: Sequence[RefusedEvent] = ()
+    results: Sequence[Recorded | None] = ()
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The atomic write that records one event.
+
+    Attributes:
+        amounts: The amount or member to add to each counter.
+        key: The idempotency key.
+        time: When the event happened, from which the key's TTL counts.
+        at: A time within the period to bill.
+        total_name, balance_name: The counters whose new values are the event's result.
+    """
+
+    amounts: dict[str, int | str]
+    key: str
+    time: datetime
+    at: Time
+    total_name: str
+    balance_name: str
+
+    def to_result(self, counts: Mapping[str, int]) -> Recorded:
+        """Return the event's result, given the counts in a node's response."""
+        return Recorded(counts[self.total_name], counts[self.balance_name], crossed=[])
+
+
+def build_batch(schema: naming.Schema, event: Event) -> Batch:
+    """Return the write that records an event. Raises TypeError or ValueError if it is invalid."""
+    customer = event.customer
+    key = naming.create_key(schema.name, customer, to_id("event_id", event.event_id))
+    amount = to_amount("amount", event.amount)
+    cost = to_amount("cost", event.cost)
+    require_aware_time(event.time)
+    if event.at is not None:
+        require_time("at", event.at)
+    total_name = schema.total_name(customer)
+    balance_name = naming.balance_name(customer)
+
+    # If the nodes use access tokens, an idempotency key is scoped by the batch's alphabetically
+    # first counter. So include the balance even if the cost is 0. Otherwise the same event, sent
+    # with and without a cost, could fall into two scopes and count twice.
+    amounts: dict[str, int | str] = {
+        schema.usage_name(customer, event.dimensions or {}): amount,
+        total_name: amount,
+        balance_name: -cost,
+    }
+    if event.user is not None:
+        require_type("user", event.user, str)
+        amounts[schema.users_name(customer)] = event.user
+
+    at = event.time if event.at is None else event.at
+    return Batch(amounts, key, event.time, at, total_name, balance_name)
+
+
+def require_aware_time(time: datetime) -> None:
+    """Raise TypeError or ValueError unless `time` is a datetime with a time zone."""
+    require_type("time", time, datetime)
+    if time.utcoffset() is None:
+        raise ValueError("`time` needs a time zone, as in datetime.now(timezone.utc)")
+
+
+def summarize_refusals(
+    refused: list[RefusedEvent], results: list[Recorded | None]
+) -> EventsRefused:
+    """Return the error for a call that has recorded all events but the `refused` ones."""
+    refused = sorted(refused, key=lambda each: each.index)
+    error = EventsRefused(
+        f"{len(refused)} of {len(results)} events were refused, and the rest were recorded;"
+        f" the first, at index {refused[0].index}: {refused[0].error}"
+    )
+    error.refused = refused
+    error.results = results
+    return error

@@ -1,0 +1,162 @@
+"""`Meter.record_many`, against a real node and against scripted failures."""
+
+import asyncio
+import json
+import pickle
+from dataclasses import replace
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from counter_client import (
+    Event,
+    EventsRefused,
+    MayHaveCounted,
+    Meter,
+    NotCounted,
+    NotSafeYet,
+    Recorded,
+    Refused,
+    Unreachable,
+)
+from counter_client.aio import AsyncCounters, AsyncMeter
+from counter_client.meter.bulk import MAX_EVENTS
+from scripted_node import GENEROUS_TIMEOUTS, response
+
+NOW = datetime.now(timezone.utc)
+
+
+@pytest.fixture
+def meter(counters):
+    return Meter(counters, "calls", durable=False)
+
+
+@pytest.fixture
+def customer(request):
+    """A customer that no other test has."""
+    return request.node.name
+
+
+def new_events(count, customer="acme", **options):
+    return [Event(number, customer, 1, time=NOW, **options) for number in range(count)]
+
+
+def test_any_number_of_events_get_their_results_in_order(meter, customer):
+    results = meter.record_many(iter(new_events(250, customer, cost=2)))
+    assert results == [Recorded(total, -2 * total, []) for total in range(1, 251)]
+    assert meter.record_many([]) == []
+
+
+def test_large_events_are_split_by_size(meter, customer):
+    events = new_events(MAX_EVENTS, customer, user="\N{SNOWMAN}" * 256)
+    assert meter.record_many(events)[-1].total == MAX_EVENTS
+
+
+def test_an_event_counts_once_whichever_method_records_it(counters, customer):
+    meter = Meter(counters, "tokens", dimensions=["model"], durable=False)
+    options = {"time": NOW, "dimensions": {"model": "a/b"}, "user": "alice", "cost": 3}
+    options["at"] = (NOW.replace(day=1) - timedelta(days=1)).date()
+    first, second = (Event(number, customer, 10, **options) for number in (1, 2))
+
+    meter.record(1, customer, 10, **options)
+    assert [result.total for result in meter.record_many([first, second, second])] == [10, 20, 20]
+    assert meter.record(2, customer, 10, **options) == Recorded(20, -6, [])
+    assert meter.usage(customer, at=options["at"]) == {(customer, "a/b"): 20}
+
+
+def test_an_event_keeps_the_dimensions_that_it_was_created_with():
+    dimensions = {"model": "small"}
+    event = Event(1, "acme", 1, time=NOW, dimensions=dimensions)
+    dimensions["model"] = "large"
+    assert event.dimensions == {"model": "small"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "error_type", "message"),
+    [
+        ({"amount": 1.5}, TypeError, "must be an integer"),
+        ({"customer": ""}, ValueError, "customer is empty"),
+        ({"time": NOW.replace(tzinfo=None)}, ValueError, "time zone"),
+        ({"at": NOW.replace(tzinfo=None)}, ValueError, "time zone"),
+        ({"user": "x" * 100_000}, ValueError, "too large"),
+        ({"amount": 2**60}, Refused, "below 2"),
+        ({"time": NOW - timedelta(days=5)}, Refused, "older than the meter's max_age"),
+        ({"event_id": 0, "amount": 9}, Refused, "record the difference"),
+    ],
+)
+def test_a_bad_event_is_listed_once_all_others_have_counted(
+    meter, customer, changes, error_type, message
+):
+    events = new_events(MAX_EVENTS + 2, customer)
+    events[1] = replace(events[1], **changes)
+
+    with pytest.raises(EventsRefused, match=message) as caught:
+        meter.record_many(events)
+
+    error = pickle.loads(pickle.dumps(caught.value))  # as a job queue would
+    assert not isinstance(error, NotCounted)
+    [refused] = error.refused
+    assert (refused.index, refused.event, type(refused.error)) == (1, events[1], error_type)
+    assert [result and result.total for result in error.results[:3]] == [1, None, 2]
+    assert meter.usage(customer, at=NOW) == {(customer,): MAX_EVENTS + 1}
+
+
+def test_nothing_is_sent_if_an_item_is_no_event(meter, customer):
+    with pytest.raises(TypeError, match="from dict to Event"):
+        meter.record_many([*new_events(MAX_EVENTS, customer), {}])
+    assert meter.usage(customer, at=NOW) == {}
+
+
+def test_the_async_meter_records_many(shared_node, customer):
+    async def record():
+        async with AsyncCounters(shared_node, **GENEROUS_TIMEOUTS) as counters:
+            meter = AsyncMeter(counters, "calls", durable=False)
+            return await meter.record_many(new_events(2, customer))
+
+    assert [result.total for result in asyncio.run(record())] == [1, 2]
+
+
+# Failures
+
+
+def counted(count, status=200):
+    counts = {"meters/acme/calls@1mo": 1, "credit/acme/balance": 0}
+    return response(status, {"events": [{"status": 200, "counts": counts}] * count})
+
+
+INTERRUPTED = response(503, {"type": "/problems/interrupted", "detail": "a reason"})
+
+
+@pytest.mark.parametrize("failure", [counted(2, status=202), INTERRUPTED, response(503)])
+def test_the_whole_request_is_repeated_at_the_next_node(scripted_node, connect, failure):
+    first, second = scripted_node(failure), scripted_node(counted(2))
+    assert len(Meter(connect(first, second), "calls").record_many(new_events(2))) == 2
+
+    [request] = second.requests
+    assert request.body == first.requests[0].body
+    assert len(json.loads(request.body)["events"]) == 2
+    assert "acks=2&durable=true" in request.line
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [
+        ([response(503)], Unreachable),
+        ([response(401)], Refused),
+        ([INTERRUPTED], MayHaveCounted),
+        ([counted(MAX_EVENTS, status=202)], MayHaveCounted),
+        ([counted(MAX_EVENTS), response(503)], MayHaveCounted),
+        ([counted(MAX_EVENTS), response(401)], MayHaveCounted),
+        ([counted(MAX_EVENTS), counted(1, status=202)], NotSafeYet),
+    ],
+)
+def test_an_error_describes_the_whole_call(scripted_node, connect, one_round, responses, expected):
+    """The call takes two requests. Its invalid event is not listed while others are unconfirmed."""
+    meter = Meter(connect(scripted_node(*responses)), "calls")
+    with pytest.raises(expected):
+        meter.record_many([*new_events(MAX_EVENTS + 1), Event("", "acme", 1, time=NOW)])
+
+
+def test_an_older_node_has_to_be_upgraded(scripted_node, connect):
+    meter = Meter(connect(scripted_node(response(404))), "calls")
+    with pytest.raises(Refused, match="upgrade the nodes"):
+        meter.record_many(new_events(1))
