@@ -69,7 +69,7 @@ def strip_window(name: str) -> str:
 
 def unescape_formulas(cell: str) -> str:
     """Return the counter name in a cell of exported CSV: "a;=6*7" for "a;'=6*7"."""
-    return FORMULA_ESCAPE.sub("", cell)
+    return FORMULA_ESCAPE.sub("", cell) if "'" in cell else cell
 
 
 def _percent_encode(match: re.Match[str]) -> str:
