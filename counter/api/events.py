@@ -20,7 +20,7 @@ rejected does not affect the others. The response has the outcome of each, and i
 from dataclasses import replace
 from http import HTTPStatus
 
-from counter.api import batches, fullness, idempotency, write_concerns, writes
+from counter.api import batches, fullness, idempotency, readiness, write_concerns
 from counter.api.accuracy import describe_accuracy
 from counter.api.params import MAX_QUOTED, parse_json, parse_time
 from counter.api.router import Request
@@ -38,28 +38,21 @@ MAX_EVENTS = 100
 HEADERS_BY_FIELD = {header.replace("-", "_"): header for header in idempotency.KNOWN_HEADERS}
 FIELDS = ("amounts", "at", *HEADERS_BY_FIELD)
 
+Outcome = dict[str, object]  # An event's entry in the response.
+
 
 def write_events(node: Node, request: Request) -> Response:
     """POST /events: apply each event on its own, and then wait for all of them together."""
     concern = write_concerns.parse(node, request.query)
     events = _parse_events(node, request)
 
-    outcomes = []
-    write_ids: list[WriteId] = []
-    for event in events:
-        if isinstance(event, Rejected):
-            outcomes.append(describe_problem(event))
-            continue
-        try:
-            result = writes.commit(node, request, event, concern)
-        except Rejected as error:
-            outcomes.append(_handle_rejection(node, error, has_counted=bool(write_ids)))
-        else:
-            assert result.id, "only a dry run has no id"
-            write_ids.append(result.id)
-            outcomes.append(_describe_success(event, result))
+    try:
+        outcomes, write_ids = _apply_events(node, events)
+        confirmation = _wait_for_all(node, write_ids, concern)
+    finally:
+        # The wait syncs with the peers that it needs. Pushing any earlier would add more syncs.
+        node.replicator.push()
 
-    confirmation = _wait_for_all(node, write_ids, concern)
     if not confirmation.is_met:
         status = HTTPStatus.ACCEPTED
     elif len(write_ids) < len(events):
@@ -69,7 +62,29 @@ def write_events(node: Node, request: Request) -> Response:
     return json_response({"events": outcomes, **confirmation.fields}, status.value)
 
 
-def _describe_success(write: Write, result: Result) -> dict[str, object]:
+def _apply_events(
+    node: Node, events: list[Write | Rejected]
+) -> tuple[list[Outcome], list[WriteId]]:
+    """Return the outcome of each event, and the ids of those that have counted, now or earlier."""
+    outcomes = []
+    write_ids: list[WriteId] = []
+    for event in events:
+        if isinstance(event, Rejected):
+            outcomes.append(describe_problem(event))
+            continue
+        try:
+            readiness.admit(node, event)
+            result = node.replicator.apply(event, now=node.clock.time())
+        except Rejected as error:
+            outcomes.append(_handle_rejection(node, error, has_counted=bool(write_ids)))
+        else:
+            assert result.id, "only a dry run has no id"
+            write_ids.append(result.id)
+            outcomes.append(_describe_success(event, result))
+    return outcomes, write_ids
+
+
+def _describe_success(write: Write, result: Result) -> Outcome:
     counts = batches.counts_by_name(write, result)
     return {
         "status": HTTPStatus.OK.value,
@@ -80,7 +95,7 @@ def _describe_success(write: Write, result: Result) -> dict[str, object]:
     }
 
 
-def _handle_rejection(node: Node, error: Rejected, *, has_counted: bool) -> dict[str, object]:
+def _handle_rejection(node: Node, error: Rejected, *, has_counted: bool) -> Outcome:
     """Return the outcome of an event that the node has rejected, or else fail the whole request.
 
     A client sets a rejected event aside. But a 503, as from a node that is stopping, says nothing
