@@ -50,7 +50,7 @@ def write_events(node: Node, request: Request) -> Response:
         outcomes, write_ids = _apply_events(node, events)
         confirmation = _wait_for_all(node, write_ids, concern)
     finally:
-        # The wait syncs with the peers that it needs. Pushing any earlier would add more syncs.
+        # Push once, and last: a wait for ?acks syncs too, and an earlier push would repeat that.
         node.replicator.push()
 
     if not confirmation.is_met:

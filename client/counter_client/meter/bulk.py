@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterator
 
 from ..client import Counters
-from ..errors import MayHaveCounted, NotCounted, NotSafeYet, Refused
+from ..errors import MayHaveCounted, NotCounted, NotSafeYet
 from ..transport import results
 from ..transport.messages import Request
 from ..values import MAX_BATCH_BYTES, NO_KEY, WriteOptions, to_text
@@ -21,7 +21,8 @@ MAX_EVENTS = 100  # Nodes refuse more in one request.
 def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
     """Return an event as JSON. Raises TypeError or ValueError if no request could carry it."""
     key = counters._create_key(batch.key, ttl=key_ttl, first_sent_at=batch.time)
-    clock_offset = key.pinned_clock_offset or 0.0  # An event's time is corrected only once.
+    clock_offset = key.pinned_clock_offset
+    assert clock_offset is not None, "a key that is dated by its caller has a fixed offset"
     fields = {
         "amounts": batch.amounts,
         "at": to_text("at", batch.at),
@@ -37,15 +38,14 @@ def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
 
 def send_events(
     counters: Counters, events: list[str], options: WriteOptions
-) -> list[dict[str, int] | Refused]:
+) -> list[results.Outcome]:
     """Send encoded events in order, and return the new counts or the error of each.
 
     Raises:
-        CounterError: A request has failed. The class describes the whole call, so it is neither
-            `NotCounted` after an earlier request has succeeded, nor `NotSafeYet` ("counted")
-            while later requests have not been sent.
+        CounterError: A request has failed. If some events may have counted while others have not
+            been sent, this is `MayHaveCounted`, whatever the request's own error was.
     """
-    outcomes: list[dict[str, int] | Refused] = []
+    outcomes: list[results.Outcome] = []
     for group in _split(events):
         body = f'{{"events": [{",".join(group)}]}}'.encode()
         request = Request("POST", "/events", body=body, has_events=True)
@@ -59,7 +59,7 @@ def send_events(
             if len(outcomes) + len(group) < len(events):
                 raise _partly_recorded(error) from error
             raise
-        outcomes += results.parse_outcomes(response)
+        outcomes += results.parse_outcomes(request, response)
     return outcomes
 
 

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import SupportsIndex
 
 from ..arguments import Id, require_time, require_type, to_amount, to_id
-from ..errors import CounterError, Refused
+from ..errors import CounterError
 from ..values import Time
 from . import naming
 
@@ -31,7 +31,7 @@ class Event:
     def __post_init__(self) -> None:
         # The caller may reuse one dict for all of its events, as it could with `Meter.record`.
         if isinstance(self.dimensions, dict):
-            self.dimensions = dict(self.dimensions)
+            self.dimensions = dict(self.dimensions.items())
 
 
 @dataclass(frozen=True)
@@ -57,12 +57,13 @@ class RefusedEvent:
     Attributes:
         index: The event's position among those that were passed, from 0.
         event: The event.
-        error: What `Meter.record` would have raised for the event.
+        error: What `Meter.record` would have raised for the event. Of the `CounterError`s, that is
+            `Refused`, or `MayHaveCounted` if one node failed before another refused the event.
     """
 
     index: int
     event: Event
-    error: Refused | TypeError | ValueError
+    error: CounterError | TypeError | ValueError
 
 
 class EventsRefused(CounterError):

@@ -24,7 +24,7 @@ from ..arguments import (
     to_str,
 )
 from ..client import Counters
-from ..errors import CounterError, Refused
+from ..errors import CounterError, NotCounted
 from ..values import Bounded, Time, WriteOptions
 from . import bulk, naming, spellings
 from .events import (
@@ -182,8 +182,9 @@ class Meter:
         This is many times as fast, because up to 100 events share a request. Each request gets the
         client's whole deadline. It needs nodes of version 5.2 or later.
 
-        After any `CounterError` other than `EventsRefused`, repeat the call. No event will count
-        twice, even if you pass it with other events or to `record`.
+        After any `CounterError` other than `EventsRefused`, send all the events again, so keep them
+        in a list rather than a generator. No event will count twice, even if you pass it with other
+        events or to `record`.
 
         Raises:
             EventsRefused: Some events are invalid or were refused, and the error lists them. All
@@ -207,13 +208,13 @@ class Meter:
 
         try:
             outcomes = bulk.send_events(self._counters, encoded, self._write_options)
-        except CounterError as error:
+        except NotCounted as error:
             self._add_advice(error)
             raise
 
         results = {}
         for (index, batch), outcome in zip(batches.items(), outcomes, strict=True):
-            if isinstance(outcome, Refused):
+            if isinstance(outcome, CounterError):
                 self._add_advice(outcome)
                 refused.append(RefusedEvent(index, events[index], outcome))
             else:

@@ -30,6 +30,7 @@ class Request:
         is_stream: The response is a stream of server-sent events, returned as `Response.stream`.
         is_spooled: The response may be large, so its body is downloaded to temporary files (see
             spool.py) and returned as `Response.pieces`.
+        may_have_counted: An attempt has failed, but a node may have applied it.
     """
 
     method: str
@@ -42,6 +43,7 @@ class Request:
     has_events: bool = False
     is_stream: bool = False
     is_spooled: bool = False
+    may_have_counted: bool = False
 
     @property
     def is_write(self) -> bool:

@@ -39,6 +39,7 @@ UNAVAILABLE_PROBLEMS = (
 EVENTS_UNSUPPORTED = "POST /events was not found; upgrade the nodes to 5.2, and check any proxy"
 
 Fields = Mapping[str, Any]
+Outcome = dict[str, int] | CounterError  # An event's new counts by name, or its error.
 
 
 # Return values
@@ -67,20 +68,25 @@ def parse_receipt(response: Response, rows: list[AnyRow]) -> Receipt:
     return Receipt(rejected=rejected, replayed=response.is_replay, confirmed=is_confirmed)
 
 
-def parse_outcomes(response: Response) -> list[dict[str, int] | Refused]:
+def parse_outcomes(request: Request, response: Response) -> list[Outcome]:
     """Return the new counts or the error of each event in a response to POST /events."""
-    outcomes: list[dict[str, int] | Refused] = []
-    for fields in response.fields["events"]:
-        if fields["status"] == HTTPStatus.OK:
-            outcomes.append(fields["counts"])
-        else:
-            error = Refused(fields["detail"])
-            error.status = fields["status"]
-            error.type = fields["type"]
-            error.detail = fields["detail"]
-            error.node_time = fields.get("time")
-            outcomes.append(error)
-    return outcomes
+    return [
+        fields["counts"] if fields["status"] == HTTPStatus.OK else _refuse_event(request, fields)
+        for fields in response.fields["events"]
+    ]
+
+
+def _refuse_event(request: Request, fields: Fields) -> CounterError:
+    error: CounterError = Refused(fields["detail"])
+    is_malformed = fields["type"] == "about:blank"
+    if request.may_have_counted and not is_malformed:
+        # For example, this node is full, but the one that had the first attempt was not.
+        error = MayHaveCounted(f"possibly counted by an earlier attempt, but then refused: {error}")
+    error.status = fields["status"]
+    error.type = fields["type"]
+    error.detail = fields["detail"]
+    error.node_time = fields.get("time")
+    return error
 
 
 def parse_count(value: int, fields: Fields) -> Count:

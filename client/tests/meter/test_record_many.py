@@ -160,3 +160,16 @@ def test_an_older_node_has_to_be_upgraded(scripted_node, connect):
     meter = Meter(connect(scripted_node(response(404))), "calls")
     with pytest.raises(Refused, match="upgrade the nodes"):
         meter.record_many(new_events(1))
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"), [(response(503), Refused), (INTERRUPTED, MayHaveCounted)]
+)
+def test_an_event_that_the_second_node_refuses_may_have_counted_at_the_first(
+    scripted_node, connect, failure, expected
+):
+    full = {"status": 507, "type": "/problems/counters-full", "detail": "a reason"}
+    nodes = scripted_node(failure), scripted_node(response(207, {"events": [full]}))
+    with pytest.raises(EventsRefused) as caught:
+        Meter(connect(*nodes), "calls").record_many(new_events(1))
+    assert type(caught.value.refused[0].error) is expected

@@ -116,7 +116,7 @@ class Record(NamedTuple):
         return self.created_at < other.expires_at and other.created_at < self.expires_at
 
     def conflicts_with(self, other: "Record") -> bool:
-        """Return whether the records overlap, and have one key and namespace but two requests."""
+        """Return whether a different request had the same key while this record was in force."""
         has_same_key = self.key_hash == other.key_hash
         return has_same_key and self.request_hash != other.request_hash and self.overlaps(other)
 
