@@ -16,10 +16,9 @@ import os
 import shutil
 import stat
 import sys
-import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
@@ -35,12 +34,12 @@ from counter.model.names import suffix_of
 from counter.model.retention import Rule, windows_to_keep
 from counter.model.windows import MAX_TIME, Calendar
 from counter.node.keep_rules import RuleKeeper
+from counter.process.progress import Tracker, report_progress
 from counter.process.system import Clock
 from counter.store.store import Store
 
 # Even an idle node saves once per interval, so an older file suggests that saving has stopped.
 MAX_AGE_S = 3 * datafile.REFRESH_INTERVAL_S
-SLOW_STEP_S = 2.0  # A step that takes longer than this prints a progress message.
 
 
 # Backup
@@ -58,11 +57,11 @@ def back_up(config: Config, destination: str) -> bool:
     with database.explain_errors(f"{path} or its lock file"):
         is_in_use = sidecars.is_locked(path)
 
-    with _step(f"copying and verifying {path}"):
+    with report_progress(_say) as tracker:
         if destination == backups.STANDARD_STREAM:
-            meta = _print_backup(path)
+            meta = _print_backup(path, tracker)
         else:
-            meta = backups.back_up(path, destination)
+            meta = backups.back_up(path, destination, tracker)
 
     warnings = list_warnings(meta, is_in_use=is_in_use, now=started_at)
     _say(f"backed up the counts that were saved at {_format_time(meta)}")
@@ -90,7 +89,7 @@ def list_warnings(meta: Meta, *, is_in_use: bool, now: float) -> list[str]:
     return warnings
 
 
-def _print_backup(path: str) -> Meta:
+def _print_backup(path: str, tracker: Tracker) -> Meta:
     """Write a verified copy of the data file to stdout, and return the copy's metadata."""
     with _open_standard_output() as output:
         if output.isatty():
@@ -101,7 +100,11 @@ def _print_backup(path: str) -> Meta:
         if sys.platform != "win32" and os.path.sameopenfile(output.fileno(), sys.stderr.fileno()):
             raise ConfigError("messages would garble the backup; leave out 2>&1")
 
-        with backups.scratch_copy(path, beside=path) as (copy, meta), copy.open("rb") as file:
+        with (
+            backups.scratch_copy(path, tracker, beside=path) as (copy, meta),
+            copy.open("rb") as file,
+        ):
+            tracker.begin("writing the backup")
             shutil.copyfileobj(file, output)
         if stat.S_ISREG(os.fstat(output.fileno()).st_mode):  # A pipe cannot be fsynced.
             output.flush()
@@ -121,10 +124,10 @@ def restore(config: Config, source: str) -> None:
     """
     path = _require_data(config)
     _check_paths(source, path)
-    with database.explain_errors(path), sidecars.lock(path):
-        with _check_backup(config, source, path) as (copy, description):
-            with _step(f"replacing {path}"):
-                old_file = backups.install(copy, path)
+    with database.explain_errors(path), sidecars.lock(path), report_progress(_say) as tracker:
+        with _check_backup(config, source, path, tracker) as (copy, description):
+            tracker.begin(f"replacing {path}")
+            old_file = backups.install(copy, path)
 
     print(f"restored {description}")
     print("restore the same backup on every other node before you start any")
@@ -142,8 +145,9 @@ def check_restore(config: Config, source: str) -> None:
     """Do a dry run of restore(). It does not lock the data file, so the node may be running."""
     path = _require_data(config)
     _check_paths(source, path)
-    with database.explain_errors(path), _check_backup(config, source, path) as (_, description):
-        print(f"the backup can be restored, and has {description}")
+    with database.explain_errors(path), report_progress(_say) as tracker:
+        with _check_backup(config, source, path, tracker) as (_, description):
+            print(f"the backup can be restored, and has {description}")
 
 
 def _check_paths(source: str, path: str) -> None:
@@ -166,11 +170,13 @@ def _check_paths(source: str, path: str) -> None:
 
 
 @contextmanager
-def _check_backup(config: Config, source: str, path: str) -> Iterator[tuple[Path, str]]:
+def _check_backup(
+    config: Config, source: str, path: str, tracker: Tracker
+) -> Iterator[tuple[Path, str]]:
     """Check a temporary copy of a backup against `config`. Yield its path and a description."""
-    with _copy(source, beside=path) as (copy, meta):
+    with _copy(source, tracker, beside=path) as (copy, meta):
         datafile.check_options("the backup", meta, config)
-        store, rule_keeper = _load(copy, meta, config)
+        store, rule_keeper = _load(copy, meta, config, tracker)
         counters = store.usage().counters
         if counters == 0:
             raise DataFileError("the backup has no counters; use another backup")
@@ -223,19 +229,23 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
     # Load from a copy: a node cannot save while its file is being read, and copying is far faster
     # than loading. The copy goes beside --data if that folder is writable, or else to TMPDIR.
     beside = config.data if config.data and _can_write_beside(config.data) else None
-    with _copy(source, beside=beside) as (copy, meta):
-        _require_time_zone(meta.time_zone)
-        store, _ = _load(copy, meta, Config(time_zone=meta.time_zone))
+    with report_progress(_say) as tracker:
+        with _copy(source, tracker, beside=beside) as (copy, meta):
+            _require_time_zone(meta.time_zone)
+            store, _ = _load(copy, meta, Config(time_zone=meta.time_zone), tracker)
+        _print_counts(store, prefix, min(time.time(), meta.saved_at), tracker)
 
-    as_of = min(time.time(), meta.saved_at)
+
+def _print_counts(store: Store, prefix: str, as_of: float, tracker: Tracker) -> None:
     snapshots = store.snapshots.take_together(store.list_counters(prefix), as_of)
     if not snapshots and prefix.lower().endswith(".csv") and os.path.isdir(Path(prefix).parent):
         raise Invalid("no counter has this PREFIX; to write a file, put > before its name")
     for snapshot in snapshots:  # Include future windows, as an export from a running node does.
         snapshot.windows = range(snapshot.windows.start, MAX_TIME)
     has_estimates = any(snapshot.suffix.kind.has_estimates for snapshot in snapshots)
-    texts = export.format_rows(snapshots, store.calendar, has_exact_column=has_estimates)
-    with _step("printing the counts"), _open_standard_output() as output:
+    tracked = tracker.track("printing the counts", snapshots, len(snapshots))
+    texts = export.format_rows(tracked, store.calendar, has_exact_column=has_estimates)
+    with _open_standard_output() as output:
         output.writelines(text.encode() for text in texts)
 
 
@@ -254,44 +264,27 @@ def _require_time_zone(zone: str) -> None:
 
 
 @contextmanager
-def _copy(source: str, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
-    """Wrap backups.scratch_copy() with a progress message, and with advice for a damaged backup."""
+def _copy(source: str, tracker: Tracker, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
+    """Wrap backups.scratch_copy() with advice for a damaged backup."""
     with ExitStack() as stack:
-        name = "standard input" if source == backups.STANDARD_STREAM else source
         try:
-            with _step(f"copying and verifying {name}"):
-                copy_and_meta = stack.enter_context(backups.scratch_copy(source, beside=beside))
+            scratch_copy = backups.scratch_copy(source, tracker, beside=beside)
+            copy_and_meta = stack.enter_context(scratch_copy)
         except DamagedFile as error:
             advice = "if it is an incomplete copy, fetch it again, and otherwise use another backup"
             raise DataFileError(f"{error.problem}; {advice}") from error
         yield copy_and_meta
 
 
-def _load(copy: Path, meta: Meta, config: Config) -> tuple[Store, RuleKeeper]:
+def _load(copy: Path, meta: Meta, config: Config, tracker: Tracker) -> tuple[Store, RuleKeeper]:
     """Load a file's counts and --keep rules into memory, as a node with these options would."""
     node_id = new_id()
     store = Store(config, node_id, new_salt=new_id)
-    with _step("loading the counts, which takes as long as the start of a node"):
-        with database.explain_errors("the backup"), database.connect(str(copy)) as db:
-            store.merge(database.read_delta(db, meta))
+    with database.explain_errors("the backup"), database.connect(str(copy)) as db:
+        store.merge(database.read_delta(db, meta, tracker))
     rule_keeper = RuleKeeper(config, store, Cluster(config, node_id, Clock()))
     rule_keeper.restore(tuple(meta.keep))
     return store, rule_keeper
-
-
-@contextmanager
-def _step(activity: str) -> Iterator[None]:
-    """Print `activity` as a progress message if the `with` block takes over SLOW_STEP_S."""
-    timer = threading.Timer(SLOW_STEP_S, _say, [f"{activity} ..."])
-    timer.name = "slow-step"
-    with suppress(RuntimeError):  # At the system's limit on threads, do without the message.
-        timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
-        if timer.is_alive():
-            timer.join()
 
 
 def _say(message: str) -> None:

@@ -72,17 +72,24 @@ def test_old_option_still_copies_silently(run, stopped):
 
 
 def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
-    has_spoken = threading.Event()
     messages = []
-    monkeypatch.setattr(recovery, "SLOW_STEP_S", 0)
-    monkeypatch.setattr(recovery, "_say", lambda text: (messages.append(text), has_spoken.set()))
-    monkeypatch.setattr(database, "verify", lambda _db: has_spoken.wait(DEADLINE_S))
+    monkeypatch.setattr("counter.process.progress.INTERVAL_S", 0.01)
+    monkeypatch.setattr("counter.process.progress.LOG_INTERVAL_S", 0.01)
+    monkeypatch.setattr(recovery, "_say", messages.append)
+    real_verify = database._verify
+
+    def verify_slowly(crc, key, text):
+        if key != "meta":
+            wait_until(lambda: "verifying the counts: 0%" in messages)
+        real_verify(crc, key, text)
+
+    monkeypatch.setattr(database, "_verify", verify_slowly)
     run("backup new.db --data a.db")
-    assert messages[0] == "copying and verifying a.db ..."
+    assert "verifying the counts: 0%" in messages
 
 
 def test_backup_works_at_the_limit_on_threads(run, running, monkeypatch):
-    monkeypatch.setattr(threading.Timer, "start", Mock(side_effect=RuntimeError))
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
     assert run("backup new.db --data a.db").status == 0
 
 
@@ -222,10 +229,10 @@ def test_export_on_a_machine_without_time_zones_gives_advice(run, monkeypatch):
 
 
 def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
-    def save_during_a_read(db, meta):
+    def save_during_a_read(db, *arguments):
         db.executescript("BEGIN; SELECT * FROM rows")
         assert save_and_confirm(file, add(store, "orders"))
-        return read_delta(db, meta)
+        return read_delta(db, *arguments)
 
     store, file = open_file("a.db")
     assert save_and_confirm(file, add(store, "orders"))
