@@ -21,7 +21,7 @@ from counter.api.periods import Period
 from counter.api.reports.report import Report
 from counter.api.reports.scanner import find_all_matches, find_first_matches
 from counter.crdt.cutoffs import CLOCK_ADVICE, EXPIRED_ADVICE, window_expired
-from counter.errors import Invalid
+from counter.errors import Reason, Rejected
 from counter.model.names import Suffix, has_windows, suffix_of, suffixes_of
 from counter.model.retention import MAX_KEEP, windows_to_keep
 from counter.model.windows import MAX_TIME
@@ -151,10 +151,11 @@ class FullHistory:
 
 
 def require_one_suffix(suffixes: set[Suffix]) -> Suffix:
-    """Return the only suffix in a set. Raises Invalid if there are several."""
+    """Return the only suffix in a set. Raises Rejected if there are several."""
     if len(suffixes) > 1:
-        choices = " or window=".join(sorted(suffix.text for suffix in suffixes))
-        raise Invalid(f"several kinds of counter match; add window={choices}")
+        texts = sorted(suffix.text for suffix in suffixes)
+        problem = f"several kinds of counter match ({', '.join(texts)})"
+        raise Rejected(Reason.MIXED_WIDTHS, f"{problem}; add window={' or window='.join(texts)}")
     return next(iter(suffixes))
 
 
