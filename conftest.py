@@ -22,6 +22,7 @@ OPTIONAL_MODULES = {
     "openapi_python_client",
     "openapi_spec_validator",
     "prometheus_client",
+    "rich",
     "schemathesis",
     "selenium",
     "yaml",

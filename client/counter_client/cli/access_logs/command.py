@@ -10,8 +10,8 @@ is skipped or, with --replace, overwritten as a whole. The exception is a day th
 import left unfinished, which a rerun completes.
 """
 
+import contextlib
 import ipaddress
-import sys
 from collections import Counter, defaultdict
 from datetime import date, datetime
 
@@ -28,6 +28,7 @@ from ..output import (
     fail,
     print_counts,
     print_write_result,
+    show_progress,
     warn,
 )
 from ..transfer import check_batch, fail_on_new_rejections
@@ -83,11 +84,13 @@ def import_log(
         raise click.UsageError("--replace cannot ask while it reads standard input; add --yes")
 
     tally = tally_logs(counters, logs or ("-",), options)
-    stored = read_stored_counts(counters, options, since=min(tally.days))
+    with show_progress("Reading the counts that the nodes have"):
+        stored = read_stored_counts(counters, options, since=min(tally.days))
     if replace:
         days = choose_days_to_replace(tally, stored, needs_confirmation=not (yes or dry_run))
     else:
-        days = choose_new_days(tally, stored)
+        with show_progress("Comparing them with the logs"):
+            days = choose_new_days(tally, stored)
 
     skipped = f"days skipped because they have views: {len(tally.days) - len(days):,}"
     if dry_run:
@@ -121,8 +124,9 @@ def split_lists(values: tuple[str, ...]) -> list[str]:
 def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) -> LogTally:
     """Add up the logs. Exit if they have no views, or cover several hosts without --site."""
     tally = LogTally(site, RetainedDays(counters))
-    for line in read_logs(paths):
-        tally.add_line(line)
+    with contextlib.closing(read_logs(paths)) as lines:  # Closing it erases its progress bar.
+        for line in lines:
+            tally.add_line(line)
 
     if not site.hosts and len(tally.hosts) > 1:
         problem = f"the logs have views of several sites: {list_most_common(tally.hosts)}"
@@ -252,9 +256,8 @@ def write_days(
     counters: Counters, days: list[date], logged: DailyCounts, stored: DailyCounts
 ) -> None:
     """Write one day after another, and exit at the first batch with a rejected row."""
-    is_hidden = not sys.stderr.isatty()
-    with click.progressbar(days, label="Writing", file=sys.stderr, hidden=is_hidden) as bar:
-        for day in bar:
+    with show_progress(f"Importing {len(days):,} days", len(days)) as advance:
+        for day in days:
             advice = f"stopped at {day}, which is unfinished; run the same command again"
             with advise_retry(advice, has_written=True):
                 for batch in plan_batches(day, logged[day], stored[day]):
@@ -264,3 +267,4 @@ def write_days(
                     if not rejections:
                         rejections = counters.write_rows(batch, replace=True).rejected
                     fail_on_new_rejections(rejections, set(), f"{advice} once that is fixed")
+            advance(1)

@@ -11,17 +11,14 @@ import gzip
 import json
 import os
 import re
-import sys
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
 
 import click
 
-from ..output import NOTHING_IMPORTED, ExitStatus, fail
-
-PROGRESS_STEP_BYTES = 256 * 1024
+from ..output import NOTHING_IMPORTED, ExitStatus, fail, read_with_progress
 
 # LOG_LINE matches Combined Log Format, and Common Log Format, which lacks the referrer and user
 # agent. In a shared log, lines may begin with a virtual host such as "blog.example:443".
@@ -68,7 +65,7 @@ class SkippedLine(Exception):
     """Raised for a line that is not counted. The message completes "skipped 12 lines: ..."."""
 
 
-def read_logs(paths: Sequence[str]) -> Iterator[str]:
+def read_logs(paths: Sequence[str]) -> Generator[str, None, None]:
     """Yield the lines of several logs, or exit if a log is damaged or overlaps another."""
     # Overlapping logs would count the same views twice. If two logs overlap, one of them contains
     # the other's first line. So collect the first lines, and then watch for them while reading.
@@ -80,8 +77,8 @@ def read_logs(paths: Sequence[str]) -> Iterator[str]:
                 numbers_by_first_line[lines.readline()] = number
 
     for number, path in enumerate(paths):
-        with exit_if_damaged(path):
-            for line in read_log(path):
+        with exit_if_damaged(path), open_log(path) as log:
+            for line in log:
                 other = numbers_by_first_line.get(line, number)
                 if other != number:
                     problem = f"{path} overlaps {paths[other]}; give only one of them"
@@ -98,19 +95,14 @@ def exit_if_damaged(path: str) -> Iterator[None]:
         fail(ExitStatus.REFUSED, f"{path} is damaged: {error}", NOTHING_IMPORTED)
 
 
-def read_log(path: str) -> Iterator[bytes]:
+@contextlib.contextmanager
+def open_log(path: str) -> Iterator[Iterable[bytes]]:
     """Yield the lines of a plain or gzipped file, with a progress bar. "-" is standard input."""
     with click.open_file(path, "rb") as file:
         lines = gzip.open(file) if path.endswith(".gz") else file
-        if not sys.stderr.isatty() or not os.path.isfile(path):  # A pipe has no size.
-            yield from lines
-            return
-
-        size = os.path.getsize(path)
-        with click.progressbar(length=size, label=path, file=sys.stderr) as bar:
-            while chunk := lines.readlines(PROGRESS_STEP_BYTES):
-                yield from chunk
-                bar.update(file.tell() - bar.pos)
+        name = "standard input" if path == "-" else os.path.basename(path)
+        with read_with_progress(lines, file, f"Reading {name}") as tracked_lines:
+            yield tracked_lines
 
 
 def parse_line(line: str) -> LogEntry:

@@ -1,0 +1,135 @@
+"""The tables and progress bars that the command shows at a terminal, and only there."""
+
+import re
+import subprocess
+import sys
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from counter_client import Counters
+from scripted_node import response
+
+from tests.helpers import wait_until
+
+pytest.importorskip("rich")
+
+ESCAPE_CODE = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]")
+
+
+@pytest.fixture
+def terminal(capsys, monkeypatch):
+    """Make standard output and standard error look like a terminal with 80 columns."""
+    monkeypatch.setattr(type(sys.stdout), "isatty", lambda _stream: True, raising=False)
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.delenv("NO_COLOR", raising=False)
+
+
+@pytest.fixture
+def show(run, terminal):
+    """A function that runs the command at a terminal, and returns the lines that a person sees."""
+    return lambda *arguments: ESCAPE_CODE.sub("", run(*arguments).stdout).splitlines()
+
+
+def read_rows(lines):
+    """Return the words of a table's heading and of its rows, without the rule and the bars."""
+    heading, _rule, *rows = [re.sub("[▀-▟]", "", line).split() for line in lines]
+    return [heading, *rows]
+
+
+def test_ls_aligns_the_counts_and_groups_their_digits(show, counters):
+    counters.increment_many({"aligned/a": 1_234_567, "aligned/longer": -5})
+    heading, _rule, *rows = [line.rstrip() for line in show("ls", "aligned/")]
+    assert heading == "Name                 Count"
+    assert rows == ["aligned/a        1,234,567", "aligned/longer          -5"]
+
+
+def test_top_has_bars_in_proportion(show, counters):
+    counters.increment_many({"bars/a": 100, "bars/b": 50})
+    assert [line.count("█") for line in show("top", "bars/")[2:]] == [20, 10]
+
+
+def test_a_single_count_and_json_stay_plain(run, terminal, counters):
+    counters.increment("plain/a", 12_345)
+    assert run("get", "plain/a").stdout == run("sum", "plain/").stdout == "12345\n"
+    assert run("ls", "plain/", "--json").stdout == '{"plain/a": 12345}\n'
+
+
+def test_a_name_is_never_markup(show, counters):
+    name = "markup/[bold]:smile:[/red]"
+    counters.increment(name)
+    assert read_rows(show("ls", "markup/"))[1] == [name, "1"]
+
+
+def test_a_long_name_wraps_instead_of_cutting_off_the_count(show, counters):
+    counters.increment("wrapped/" + "x" * 248, 2**53 - 1)
+    lines = show("top", "wrapped/")
+    assert max(map(len, lines)) <= 80
+    assert "9,007,199,254,740,991" in lines[2]
+    assert "".join(lines).count("x") == 248
+
+
+def test_no_color_is_obeyed(run, terminal, counters, monkeypatch):
+    counters.increment("color/a")
+    cyan = "\x1b[36"
+    assert cyan in run("top", "color/").stdout
+    monkeypatch.setenv("NO_COLOR", "1")
+    assert cyan not in run("top", "color/").stdout
+
+
+def test_history_begins_at_the_first_count_unless_it_has_a_period(show, counters):
+    day = datetime.now(timezone.utc).date() - timedelta(2)
+    counters.increment("begins@1d", 7, at=day)
+    assert read_rows(show("history", "begins@1d"))[:2] == [["Day", "Count"], [str(day), "7"]]
+    assert len(read_rows(show("history", "begins@1d", "--last", 9))) == 1 + 9
+
+
+def test_a_sum_labels_its_windows_by_their_width(show, counters):
+    counters.increment("labels/a@1mo", 3)
+    month = f"{datetime.now(timezone.utc):%Y-%m}"
+    assert read_rows(show("sum", "labels/", "--by-window")) == [["Month", "Count"], [month, "3"]]
+
+
+def test_a_listing_that_is_too_long_for_a_table_is_complete(show, counters, monkeypatch):
+    monkeypatch.setattr("counter_client.cli.output.MAX_TABLE_ROWS", 1)
+    counters.increment_many({"many/a": 1, "many/b": 2, "many/c": 3})
+    assert show("ls", "many/") == ["many/a\t1", "many/b\t2", "many/c\t3"]
+
+
+def test_status_has_a_row_for_each_member_but_asks_only_listed_nodes(show, scripted_node):
+    unlisted = scripted_node()
+    address = str(unlisted).removeprefix("http://")
+    peer = {"version": "1", "unconfirmed": 0, "silent_s": 0}
+    peers = [
+        peer | {"id": "b", "address": address, "state": "active", "reachable": True},
+        peer | {"id": "c", "address": "gone:8080", "state": "dead", "reachable": False},
+    ]
+    own = {"id": "a", "version": "1", "data": None, "problems": []}
+    listed = scripted_node(response(200, {"self": own, "peers": peers}))
+
+    _heading, own_row, *other_rows = read_rows(show("status", "--servers", listed))
+    assert own_row[1:] == ["up", "1", "1", "of", "2", "none"]
+    assert [row[:2] for row in other_rows[:2]] == [[address, "up"], ["gone:8080", "dead"]]
+    assert unlisted.requests == []
+
+
+def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeypatch):
+    counters.increment_many({"slow/a": 1, "slow/b": 1})
+    errors = []
+
+    def has_shown_progress():
+        errors.append(capsys.readouterr().err)
+        return re.search("Deleting 2 counters.*50%", "".join(errors))
+
+    def delete_slowly(_counters, name, strict):
+        if name == "slow/b":
+            wait_until(has_shown_progress)
+
+    monkeypatch.setattr(Counters, "delete", delete_slowly)
+    assert run("delete", "--prefix", "slow/", "--yes").stdout == "counters deleted: 2\n"
+
+
+def test_a_script_does_not_pay_for_importing_rich(run):
+    command = [sys.executable, "-X", "importtime", "-m", "counter_client", "top", "nothing/"]
+    imports = subprocess.run(command, capture_output=True, text=True, check=True).stderr.split()
+    assert "click" in imports and "rich" not in imports
