@@ -29,7 +29,7 @@ export function createTile(report, titleText) {
   const tile = styled("section", "tile card", createSummary(report, title));
   if (!total) return tile;
 
-  appendChart(tile, report);
+  appendChart(tile, report, {maxTicks: 4});
   if (hasList(report) && rows.length > 0) {
     const heading = createListHeading(group);
     heading.append(createPageLink(group.page, `See all ${formatCount(total.size)}`));
@@ -61,7 +61,7 @@ export function createPage(report, {splits, by, permissions}) {
   const isSingleNumber = group.isCounter && !group.width;
   if (!isSingleNumber) mainCard.append(createDownloadButton(report, by));
   if (group.isCounter) mainCard.append(createActions(report, permissions));
-  appendChart(mainCard, report);
+  appendChart(mainCard, report, {maxTicks: 12});
   if (!group.width) mainCard.append(styled("p", "hint", NO_HISTORY_HINT));
   if (rows.length === 0) return [mainCard];
 
@@ -72,17 +72,17 @@ export function createPage(report, {splits, by, permissions}) {
 }
 
 /** Add a report's chart to a card, and explain why a unique total is below the sum of the bars. */
-function appendChart(card, report) {
-  const {group, total, earlier} = report;
+function appendChart(card, report, options) {
+  const {group, total, earlier, series} = report;
   // A period with one window gets a chart only if the earlier windows have counts.
   const trend = total.windows.length > 1 ? total.windows : earlier;
   const hasTrend = trend.some(window => window.value !== 0);
   if (!hasTrend || report.isListOnly) return;
 
-  card.append(createChart(report));
+  card.append(createChart(report, options));
 
   if (group.isUnique && total.windows.length !== 1) {
-    const hint = `Whoever returns another ${group.width.noun} counts only once.`;
+    const hint = `Whoever returns another ${series.interval.noun} counts only once.`;
     card.append(styled("p", "hint", hint));
   }
 }

@@ -54,7 +54,8 @@ async function loadOverview(get, view, permissions) {
   const sites = await loadSites(get, permissions);
   const period = await loadPeriod(get, view, groups);
   const shownGroups = view.filter ? groups : await leaveOutBookkeeping(get, groups);
-  const loadTileReport = group => loadReport(get, group, period, {limit: ROWS_PER_TILE});
+  const options = {limit: ROWS_PER_TILE, interval: view.interval};
+  const loadTileReport = group => loadReport(get, group, period, options);
   const reports = await Promise.all(shownGroups.map(loadTileReport));
 
   const elements = [styled("div", "tiles", ...createOrderedTiles(reports))];
@@ -124,7 +125,8 @@ function compareTiles(one, other) {
 async function loadPage(get, view, group, permissions) {
   const limit = readLimit(view, ROW_LIMITS);
   const period = await loadPeriod(get, view, [group]);
-  const report = await loadReport(get, group, period, {limit, by: view.by});
+  const options = {limit, by: view.by, interval: view.interval};
+  const report = await loadReport(get, group, period, options);
   const canGroupRows = report.rows?.length > 0 && !report.isListOnly;
   const splits = canGroupRows ? await loadSplits(get, report) : [];
 

@@ -6,6 +6,7 @@
 // does not matter. A *range* is {start, end}, where the end is exclusive.
 
 const MINUTE_MS = 60_000;
+export const HOUR_MS = 3_600_000;
 export const DAY_MS = 86_400_000;
 
 const EPOCH_YEAR = 1970;
@@ -15,7 +16,7 @@ const FIRST_MONDAY = Date.parse("1969-12-29");
 const UNITS = {
   s: {noun: "second", ms: 1000, origin: 0},
   m: {noun: "minute", ms: MINUTE_MS, origin: 0},
-  h: {noun: "hour", ms: 60 * MINUTE_MS, origin: 0},
+  h: {noun: "hour", ms: HOUR_MS, origin: 0},
   d: {noun: "day", ms: DAY_MS, origin: 0},
   w: {noun: "week", ms: 7 * DAY_MS, origin: FIRST_MONDAY},
   mo: {noun: "month", ms: 30 * DAY_MS, origin: 0},
@@ -25,6 +26,12 @@ const MONTH_FORMAT = createFormat({month: "long", year: "numeric"});
 const DAY_FORMAT = createFormat({dateStyle: "medium"});
 const MINUTE_FORMAT = createFormat({dateStyle: "medium", timeStyle: "short"});
 const SECOND_FORMAT = createFormat({dateStyle: "medium", timeStyle: "medium"});
+
+// The short labels on a chart's axis.
+const MONTH_TICK = createFormat({month: "short", year: "numeric"});
+const DAY_TICK = createFormat({day: "numeric", month: "short"});
+const MINUTE_TICK = createFormat({timeStyle: "short"});
+const SECOND_TICK = createFormat({timeStyle: "medium"});
 
 /**
  * The length of a counter's windows, such as "1d". Windows are numbered as they are on the node.
@@ -139,6 +146,13 @@ export function formatRange(range) {
   const isWholeMinutes = start % MINUTE_MS === 0 && end % MINUTE_MS === 0;
   const format = isWholeMinutes ? MINUTE_FORMAT : SECOND_FORMAT;
   return format.formatRange(start, end);
+}
+
+/** Return the start of a window as briefly as its Width allows: "Nov 2026", "2 Nov" or "09:00". */
+export function formatTick(start, width) {
+  if (width.ms >= MONTHS.ms && MONTHS.floor(start) === start) return MONTH_TICK.format(start);
+  if (width.followsCalendar || start % DAY_MS === 0) return DAY_TICK.format(start);
+  return (width.ms < MINUTE_MS ? SECOND_TICK : MINUTE_TICK).format(start);
 }
 
 function createFormat(options) {

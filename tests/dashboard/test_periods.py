@@ -141,7 +141,7 @@ def test_year_is_requested_only_once(page, start_at):
 def test_narrow_bars_have_no_gaps(page, noon, node, width):
     count(node, "views/home@1d", {"2026-12-01": 1})
     page.set_layout(width, "light")
-    page.open(node, "period=12-months")
+    page.open(node, "period=12-months&interval=day")
     script = "return arguments[0].getBoundingClientRect().width"
     bar, column = (
         page.browser.execute_script(script, page.find(f".bars {tag}")) for tag in ("i", "li")
