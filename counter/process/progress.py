@@ -18,8 +18,8 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-INTERVAL_S = 2.0  # The time until the first report, and at a terminal between the others too.
-LOG_INTERVAL_S = 10.0  # The time between the others if they go to a log.
+INTERVAL_S = 2.0  # The time before the first report, and between reports at a terminal.
+LOG_INTERVAL_S = 10.0  # The time between reports that go to a file or a pipe.
 
 
 @dataclass
@@ -68,7 +68,7 @@ def report_progress(say: Callable[[str], object]) -> Iterator[Tracker]:
         previous = None
         pause_s = INTERVAL_S
         while not has_ended.wait(pause_s):
-            # A step that is stuck, as on a pager that is not reading, must not keep printing.
+            # Never repeat a line, or an export would keep writing over the pager that reads it.
             if (description := tracker.describe()) != previous:
                 say(description)
             previous = description

@@ -65,10 +65,7 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
     suffix = _parse_window(query["window"]) if "window" in query else None
     pattern = groups.compile_pattern(query["match"]) if "match" in query else None
     if period and suffix == NO_SUFFIX:
-        raise Invalid(
-            "a period matches only counters with windows;"
-            " leave out either window=none or the period"
-        )
+        raise Invalid("a period matches only counters with windows, so `window` cannot be none")
 
     group_of = None
     if "by" in query:

@@ -186,7 +186,7 @@ def _check_empty_report(report: Report, period: Period) -> None:
         has_lost_windows = any(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
         kept = _kept_by_all(report, suffix, prefixes)
         if has_lost_windows and period.first_window(suffix, kept) < kept.start:
-            advice = f"{EXPIRED_ADVICE}. For counters of another width, add window=WIDTH"
+            advice = f"{EXPIRED_ADVICE}. For counters of another width, give it as `window`"
             raise window_expired(store.calendar, suffix, kept.start, advice)
 
 
