@@ -9,7 +9,7 @@
 // `counter import-log` builds the same counter names from logs.
 //
 // The enclosing function keeps every name out of the page's global scope.
-(function () {
+(() => {
   const MAX_TEXT_BYTES = 240; // This leaves space for the prefix and the window in a name.
   const NEEDS_ESCAPING = /[%@\p{Cc}\u2028\u2029]/gu;
   const HOST = /^[a-z-]+:\/\/(?:www\.)?([\w.-]*\w)/;
@@ -85,7 +85,7 @@
   function onRouteChange(navigationType) {
     clearTimeout(pendingRoute?.timer);
     if (navigationType !== "replace") countPendingRoute();
-    pendingRoute = { page: pageCounterName(), timer: setTimeout(countPendingRoute, REDIRECT_MS) };
+    pendingRoute = {page: pageCounterName(), timer: setTimeout(countPendingRoute, REDIRECT_MS)};
   }
 
   function countPendingRoute() {
@@ -116,7 +116,7 @@
   function countVisitor() {
     try {
       localStorage.counterVisitor ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
-      const body = new URLSearchParams({ member: localStorage.counterVisitor });
+      const body = new URLSearchParams({member: localStorage.counterVisitor});
       increment(encodeURIComponent(`visitors/${site}all@1d:unique`), body);
     } catch {
       // The browser forbids local storage, so this visitor is not counted.
@@ -129,7 +129,7 @@
 
     // Under a strict Referrer-Policy, such as Django's, a beacon from Firefox or Safari says
     // "Origin: null", which the node has to refuse. This request always names its origin.
-    const options = { method: "POST", body, keepalive: true, referrerPolicy: "origin" };
+    const options = {method: "POST", body, keepalive: true, referrerPolicy: "origin"};
     fetch(`${server}/increment/${name}`, options).catch(() => {}); // A lost view is no error of the page.
   }
 
@@ -183,7 +183,7 @@
   // Returns the parts of a route such as #/docs?tab=2. Both are empty if the URL has no route.
   function hashRoute() {
     const [, path = "", query = ""] = location.hash.match(HASH_ROUTE) ?? [];
-    return { path, query };
+    return {path, query};
   }
 
   // Returns a parameter's first value in the query of the URL or of its route, or null.

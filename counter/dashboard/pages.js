@@ -165,7 +165,7 @@ function suggestCounter(permissions) {
 
 /** Return how many tiles or rows a view asks for, within the given limits. */
 function readLimit(view, limits) {
-  const requested = parseInt(view.limit);
+  const requested = parseInt(view.limit, 10);
   if (Number.isNaN(requested) || requested < limits.initial) return limits.initial;
   return Math.min(requested, limits.max);
 }

@@ -46,7 +46,7 @@ export class Width {
 
   constructor(text) {
     const [unitSymbol] = text.match(/[a-z]+/);
-    this.#size = parseInt(text);
+    this.#size = parseInt(text, 10);
     this.#unit = UNITS[unitSymbol];
     this.ms = this.#size * this.#unit.ms;
     this.noun = this.#size === 1 ? this.#unit.noun : `${this.#size}-${this.#unit.noun} window`;
