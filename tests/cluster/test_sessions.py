@@ -26,7 +26,10 @@ def drop_incoming_packets(connection):
     """Make Linux discard a socket's packets without acknowledging them, as a firewall would."""
     accept_nothing = ctypes.create_string_buffer(struct.pack("HBBI", BPF_RET, 0, 0, 0))
     program = struct.pack("HP", 1, ctypes.addressof(accept_nothing))
-    connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+    try:
+        connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+    except PermissionError:
+        pytest.skip("on this kernel, only root can filter a TCP socket")
 
 
 def send_sync(session, node):

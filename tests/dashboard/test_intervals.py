@@ -3,7 +3,6 @@
 from datetime import date, timedelta
 
 import pytest
-from selenium.webdriver.support.select import Select
 
 from tests.helpers import wait_until
 
@@ -47,7 +46,7 @@ def test_quarter_has_a_bar_for_each_week_and_marks_partial_ones(page, node):
 def test_chosen_interval_is_kept_in_the_url(page, node):
     page.open(node, "period=last-month")
     assert len(read_bars(page)) == 30
-    Select(page.find("#interval")).select_by_value("week")
+    page.click("#interval option", "By week")
     wait_until(lambda: len(read_bars(page)) == 6)
 
     page.open_url(page.browser.current_url)
