@@ -289,7 +289,8 @@ def _load(copy: Path, meta: Meta, config: Config, tracker: Tracker) -> tuple[Sto
 
 def _say(message: str) -> None:
     """Print a line on standard error, since standard output may carry a backup or an export."""
-    print(message, file=sys.stderr)
+    if sys.stderr is not None:  # If it is closed, print() would use standard output instead.
+        print(message, file=sys.stderr)
 
 
 def _require_data(config: Config) -> str:

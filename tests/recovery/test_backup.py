@@ -88,6 +88,12 @@ def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
     assert "verifying the counts: 0%" in messages
 
 
+def test_messages_stay_out_of_an_export_if_standard_error_is_closed(capsys, monkeypatch):
+    monkeypatch.setattr(sys, "stderr", None)
+    recovery._say("printing the counts: 12%")
+    assert capsys.readouterr().out == ""
+
+
 def test_backup_works_at_the_limit_on_threads(run, running, monkeypatch):
     monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
     assert run("backup new.db --data a.db").status == 0
