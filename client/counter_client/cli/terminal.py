@@ -20,6 +20,7 @@ from rich.text import Text
 from ..values import Count
 
 BAR_SHARE = 0.25  # Bars take this much of the terminal's width.
+MIN_WIDTH_FOR_BARS = 60  # A narrower terminal needs all of its space for labels and numbers.
 PROGRESS_DELAY_S = 0.5  # A quicker step shows no progress, which would only flicker.
 
 Cell = str | tuple[str, str]  # A text, or a text and its style, such as ("dead", "red").
@@ -28,6 +29,7 @@ Cell = str | tuple[str, str]  # A text, or a text and its style, such as ("dead"
 def print_counts(heading: str, counts: Sequence[tuple[str, int]], *, has_bars: bool) -> None:
     """Print (label, count) pairs as a table. A long label wraps, so that no number is cut off."""
     console = _create_console()
+    has_bars = has_bars and console.width >= MIN_WIDTH_FOR_BARS
     columns = [Column(heading, overflow="fold"), Column("Count", justify="right", no_wrap=True)]
     if has_bars:
         columns.append(Column(no_wrap=True))
@@ -77,7 +79,12 @@ def show_progress(activity: str, total: int | None) -> Iterator[Callable[[int], 
         *columns, console=console, refresh_per_second=4, transient=True, redirect_stdout=False
     )
     task = bar.add_task(activity, total=total)
-    timer = threading.Timer(PROGRESS_DELAY_S, bar.start)
+
+    def start() -> None:
+        bar.start()
+        console.show_cursor()  # rich hides it, and a command that is killed would leave it hidden.
+
+    timer = threading.Timer(PROGRESS_DELAY_S, start)
     timer.name = "progress"
     timer.start()
     try:
@@ -86,7 +93,8 @@ def show_progress(activity: str, total: int | None) -> Iterator[Callable[[int], 
         timer.cancel()
         timer.join()
         if bar.live.is_started:
-            bar.stop()
+            with contextlib.suppress(OSError):  # The terminal may have been closed.
+                bar.stop()
 
 
 def _create_table(columns: Sequence[Column]) -> Table:

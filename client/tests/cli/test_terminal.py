@@ -1,5 +1,6 @@
 """The tables and progress bars that the command shows at a terminal, and only there."""
 
+import os
 import re
 import subprocess
 import sys
@@ -14,6 +15,14 @@ from tests.helpers import wait_until
 pytest.importorskip("rich")
 
 ESCAPE_CODE = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]")
+HIDE_CURSOR = b"\x1b[?25l"
+SHOW_CURSOR = b"\x1b[?25h"
+SLOW_COMMAND = """
+import sys
+from counter_client import Counters, cli
+Counters.delete = lambda *_, strict: sys.stdin.read()
+cli.main()
+"""
 
 
 @pytest.fixture
@@ -29,6 +38,23 @@ def terminal(capsys, monkeypatch):
 def show(run, terminal):
     """A function that runs the command at a terminal, and returns the lines that a person sees."""
     return lambda *arguments: ESCAPE_CODE.sub("", run(*arguments).stdout).splitlines()
+
+
+@pytest.fixture
+def slow_delete(run, counters, monkeypatch):
+    """A command that is showing progress on a real terminal: (process, terminal, its output)."""
+    pty = pytest.importorskip("pty")
+    counters.increment("waiting/a")
+    monkeypatch.setenv("TERM", "xterm")
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-c", SLOW_COMMAND, "delete", "--prefix", "waiting/", "--yes"]
+    streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": theirs}
+    with open(ours, "rb", buffering=0) as terminal, subprocess.Popen(command, **streams) as process:
+        os.close(theirs)
+        screen = b""
+        while screen.count(b"Deleting") < 3:
+            screen += terminal.read(4096)
+        yield process, terminal, screen
 
 
 def read_rows(lines):
@@ -67,6 +93,12 @@ def test_a_long_name_wraps_instead_of_cutting_off_the_count(show, counters):
     assert max(map(len, lines)) <= 80
     assert "9,007,199,254,740,991" in lines[2]
     assert "".join(lines).count("x") == 248
+
+
+def test_a_narrow_terminal_gets_no_bars(show, counters, monkeypatch):
+    counters.increment("narrow/a", 2**53 - 1)
+    monkeypatch.setenv("COLUMNS", "32")
+    assert show("top", "narrow/")[2].split() == ["narrow/a", "9,007,199,254,740,991"]
 
 
 def test_no_color_is_obeyed(run, terminal, counters, monkeypatch):
@@ -127,6 +159,18 @@ def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeyp
 
     monkeypatch.setattr(Counters, "delete", delete_slowly)
     assert run("delete", "--prefix", "slow/", "--yes").stdout == "counters deleted: 2\n"
+
+
+def test_the_cursor_is_visible_in_case_the_command_is_killed(slow_delete):
+    _process, _terminal, screen = slow_delete
+    assert screen.rfind(SHOW_CURSOR) > screen.rfind(HIDE_CURSOR)
+
+
+def test_a_command_outlives_the_terminal_that_showed_its_progress(slow_delete):
+    process, terminal, _screen = slow_delete
+    terminal.close()
+    output, _ = process.communicate()  # This closes standard input, on which the command waits.
+    assert (process.returncode, output) == (0, b"counters deleted: 1\n")
 
 
 def test_a_script_does_not_pay_for_importing_rich(run):

@@ -12,6 +12,7 @@ import left unfinished, which a rerun completes.
 
 import contextlib
 import ipaddress
+import sys
 from collections import Counter, defaultdict
 from datetime import date, datetime
 
@@ -24,7 +25,7 @@ from ..output import (
     NOTHING_IMPORTED,
     ExitStatus,
     advise_retry,
-    discard_unwritable_output,
+    discard_if_unwritable,
     fail,
     print_counts,
     print_write_result,
@@ -134,7 +135,7 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
     try:
         tally.report()
     except BrokenPipeError:  # The reader has seen enough, but the import is still to be done.
-        discard_unwritable_output()
+        discard_if_unwritable(sys.stdout)
     if not tally.days:
         fail(
             ExitStatus.REFUSED,
