@@ -124,8 +124,8 @@ def test_a_sum_labels_its_windows_by_their_width(show, counters):
 
 def test_a_listing_that_is_too_long_for_a_table_is_complete(show, counters, monkeypatch):
     monkeypatch.setattr("counter_client.cli.output.MAX_TABLE_ROWS", 1)
-    counters.increment_many({"many/a": 1, "many/b": 2, "many/c": 3})
-    assert show("ls", "many/") == ["many/a\t1", "many/b\t2", "many/c\t3"]
+    counters.increment_many({"listing/a": 1, "listing/b": 2, "listing/c": 3})
+    assert show("ls", "listing/") == ["listing/a\t1", "listing/b\t2", "listing/c\t3"]
 
 
 def test_status_has_a_row_for_each_member_but_asks_only_listed_nodes(show, scripted_node):
