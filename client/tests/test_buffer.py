@@ -171,10 +171,10 @@ def test_member_that_cannot_be_sent_fails_in_the_caller(counters, member):
 def test_more_sums_than_fit_in_one_request(counters):
     with counters.buffer(interval=60) as buffer:
         for number in range(1500):
-            buffer.add(f"many/{number}")
-            buffer.add(f"many/{'ü' * 100}{number}")
+            buffer.add(f"crowd/{number}")
+            buffer.add(f"crowd/{'ü' * 100}{number}")
         assert buffer.flush(60)
-    assert counters.sum("many/").total == 3000
+    assert counters.sum("crowd/").total == 3000
 
 
 def test_flush_may_wait_for_longer_than_a_key_can_last(counters):
