@@ -27,7 +27,8 @@ PYPY_TESTS = [
     "tests/upgrades",
 ]
 
-# This folder lasts for one run of nox. It is outside the project, which Debian 13's chroot mounts.
+# This folder lasts for one run of nox. It holds a chroot into which the project is mounted, so it
+# has to be outside the project.
 temporary_folder = tempfile.TemporaryDirectory(prefix="counter-tools-")
 TOOLS = Path(temporary_folder.name)
 
@@ -80,9 +81,9 @@ def all_tests(session: nox.Session) -> None:
     session.run_install(".ci/install-base-image", debian, external=True)
     windows = TOOLS / "windows"
     session.run_install(".ci/install-windows-python", windows, external=True)
-    firefox = install_from_conda(session, "geckodriver")  # Debian 12 lacks it.
+    geckodriver = install_from_conda(session, "geckodriver")  # It is not in apt on Debian 12.
 
-    path = f"{windows}/bin:{debian}/bin:{os.environ['PATH']}:{firefox}/bin"
+    path = f"{windows}/bin:{debian}/bin:{os.environ['PATH']}:{geckodriver}/bin"
     options = ["-q", "-n", "2", "--require-all", "-m", "heavy or not heavy"]
     session.run("python", "-m", "pytest", *options, *session.posargs, env={"PATH": path})
 
@@ -120,7 +121,7 @@ def install_linters(session: nox.Session) -> None:
 
 
 def find_shell_scripts(session: nox.Session) -> list[str]:
-    """Return the files that start with a shell's #! line. Their names have no extension."""
+    """Return the files that have a shell's #! line, since our scripts have no extension."""
     command = ["git", "grep", "--untracked", "--files-with-matches", "^#!.*sh$"]
     return str(session.run(*command, external=True, silent=True)).splitlines()
 
