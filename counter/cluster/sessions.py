@@ -27,7 +27,6 @@ from counter.cluster.protocol import MAX_PEERS, Message
 from counter.config import Config
 
 MAX_POOLED_ROWS = 2000  # Merging this many rows costs much more than opening a connection.
-MIN_ACK_TIMEOUT_S = 1.0
 MAX_ACK_TIMEOUT_S = 60.0
 
 # With TCP_USER_TIMEOUT, a single lost probe closes the connection. That must not happen during a
@@ -50,9 +49,9 @@ def new_plain_session(config: Config, retry: Retry | int = 0) -> requests.Sessio
 
 def new_pooled_session(config: Config, retry: Retry) -> requests.Session:
     """Return a session that reuses its connections, and replaces any that have died silently."""
-    # A third of the default --peer-timeout is 1.7 s, which leaves time for a retry before a waiting
-    # request times out after 5 s. On a slower network, the heartbeats need a higher value too.
-    ack_timeout_s = min(max(MIN_ACK_TIMEOUT_S, config.peer_timeout / 3), MAX_ACK_TIMEOUT_S)
+    # With a shorter timeout, a slow link could carry heartbeats but no pushes. The default, 2.5 s,
+    # still leaves time for a retry before a waiting request times out after 5 s.
+    ack_timeout_s = min(config.heartbeat_timeout, MAX_ACK_TIMEOUT_S)
     tcp_options = {
         "TCP_KEEPIDLE": KEEPALIVE_IDLE_S,
         "TCP_KEEPALIVE": KEEPALIVE_IDLE_S,  # macOS's name for TCP_KEEPIDLE

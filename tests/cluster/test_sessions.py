@@ -45,9 +45,9 @@ def get_pool(session):
     return pools[key]
 
 
-def list_socket_options(session):
+def get_socket_options(session):
     options = session.get_adapter("http://").poolmanager.connection_pool_kw["socket_options"]
-    return [(level, name) for level, name, _value in options]
+    return {(level, name): value for level, name, value in options}
 
 
 def test_a_pooled_session_keeps_its_connection(node):
@@ -56,7 +56,7 @@ def test_a_pooled_session_keeps_its_connection(node):
             send_sync(session, node)
         pool = get_pool(session)
         assert (pool.num_requests, pool.num_connections) == (3, 1)
-        assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE) in list_socket_options(session)
+        assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE) in get_socket_options(session)
 
 
 @only_on_linux
@@ -88,9 +88,19 @@ def test_only_a_large_sync_may_stall_and_both_kinds_are_retried(rows, may_stall)
     node.replicator.sync(peer.id)
 
     [session] = sessions
-    has_timeout = (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) in list_socket_options(session)
+    has_timeout = (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) in get_socket_options(session)
     assert has_timeout != may_stall
     assert session.get_adapter("http://").max_retries.total > 0
+
+
+@only_on_linux
+@pytest.mark.parametrize("peer_timeout", [1, 5, 30])
+def test_a_push_has_as_long_to_connect_as_a_heartbeat(peer_timeout):
+    """With less time, a very distant peer would stay active, but would never receive a push."""
+    config = Config(peer_timeout=peer_timeout)
+    with new_pooled_session(config, new_retry(backoff_s=0)) as session:
+        timeout_ms = get_socket_options(session)[socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT]
+    assert timeout_ms >= config.heartbeat_timeout * 1000
 
 
 def test_a_socket_option_that_the_system_refuses_is_left_out(node, monkeypatch):
