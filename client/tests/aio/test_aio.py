@@ -172,9 +172,12 @@ def test_queue_expires_during_an_outage(scripted_node, key):
     counters = connect(node, deadline=1)
     errors = asyncio.run(gather(counters.increment("x", key=key) for _ in range(200)))
     assert isinstance(errors[0], MayHaveCounted)
-    assert isinstance(errors[-1], Unreachable)
-    assert errors[-1].key.startswith(key or "generated:")
     assert len(node.requests) <= MANY
+
+    # A call's wait starts when it is queued, so the last call may be sent after others expire.
+    expired = [error for error in errors if isinstance(error, Unreachable)]
+    assert len(expired) >= len(errors) - MANY
+    assert all(error.key.startswith(key or "generated:") for error in expired)
 
 
 def test_queue_survives_a_brief_pause(scripted_node):
