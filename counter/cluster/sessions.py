@@ -29,8 +29,8 @@ from counter.config import Config
 MAX_POOLED_ROWS = 2000  # Merging this many rows costs much more than opening a connection.
 MAX_ACK_TIMEOUT_S = 60.0
 
-# With TCP_USER_TIMEOUT, a single lost probe closes the connection. That must not happen during a
-# sync, so the probes begin only after a longer silence than a sync would wait for.
+# With TCP_USER_TIMEOUT, a single lost probe closes the connection. This delay is longer than a
+# sync waits for its response, so a lost probe can close only an idle connection.
 KEEPALIVE_IDLE_S = 30
 
 SocketOption = tuple[int, int, int | bytes]  # the arguments of socket.setsockopt()
@@ -49,8 +49,8 @@ def new_plain_session(config: Config, retry: Retry | int = 0) -> requests.Sessio
 
 def new_pooled_session(config: Config, retry: Retry) -> requests.Session:
     """Return a session that reuses its connections, and replaces any that have died silently."""
-    # With a shorter timeout, a slow link could carry heartbeats but no pushes. The default, 2.5 s,
-    # still leaves time for a retry before a waiting request times out after 5 s.
+    # TCP_USER_TIMEOUT also limits connect(). If it were shorter than a heartbeat's timeout, a very
+    # distant peer would get heartbeats, and so stay active, but would never get a push.
     ack_timeout_s = min(config.heartbeat_timeout, MAX_ACK_TIMEOUT_S)
     tcp_options = {
         "TCP_KEEPIDLE": KEEPALIVE_IDLE_S,

@@ -95,7 +95,7 @@ def test_only_a_large_sync_may_stall_and_both_kinds_are_retried(rows, may_stall)
 
 @only_on_linux
 @pytest.mark.parametrize("peer_timeout", [1, 5, 30])
-def test_a_push_has_as_long_to_connect_as_a_heartbeat(peer_timeout):
+def test_the_sockets_timeout_is_no_shorter_than_a_heartbeats(peer_timeout):
     """With less time, a very distant peer would stay active, but would never receive a push."""
     config = Config(peer_timeout=peer_timeout)
     with new_pooled_session(config, new_retry(backoff_s=0)) as session:
