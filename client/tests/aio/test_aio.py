@@ -10,17 +10,19 @@ import time
 from collections import UserDict
 from datetime import datetime, timezone
 from pathlib import Path
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
 from counter_client import Counters, MayHaveCounted, Meter, OutOfBounds, Refused, Unreachable
 from counter_client.aio import AsyncCounters, AsyncMeter
 from counter_client.aio.offload import THREADS_PER_POOL
+from counter_client.transport.failover import Failover
 from counter_client.transport.node import Node
 from counter_client.values import NO_KEY, Row
-from scripted_node import COUNTED, GENEROUS_TIMEOUTS, HANG, response
+from scripted_node import COUNTED, DEAD_NODE, GENEROUS_TIMEOUTS, response
 
-from tests.helpers import wait_until
+from tests.helpers import DEADLINE_S, wait_until
 
 CLIENT = Path(__file__).parents[2]
 MANY = 3 * THREADS_PER_POOL
@@ -166,39 +168,63 @@ def test_cancelled_reads_are_dropped(scripted_node):
     assert len(node.requests) <= THREADS_PER_POOL + 1
 
 
+def simulate_time(monkeypatch, get_elapsed_s):
+    """Replace the clock by which queued calls expire, so that a busy machine cannot expire them."""
+    start = time.monotonic()
+    clock = SimpleNamespace(monotonic=lambda: start + get_elapsed_s())
+    monkeypatch.setattr("counter_client.aio.offload.time", clock)
+
+
+def increment_during_outage(monkeypatch, outage_s, **options):
+    """Return the errors of MANY increments, of which the first hang for `outage_s` seconds."""
+    sent, has_timed_out = [], threading.Event()
+    simulate_time(monkeypatch, lambda: outage_s if has_timed_out.is_set() else 0)
+
+    def hang(_failover, request, _deadline):
+        sent.append(request)
+        has_timed_out.wait(DEADLINE_S)
+        raise MayHaveCounted("timed out")
+
+    monkeypatch.setattr(Failover, "send", hang)
+
+    async def main():
+        async with connect(DEAD_NODE) as counters:
+            tasks = [asyncio.create_task(counters.increment("x", **options)) for _ in range(MANY)]
+            await asyncio.sleep(0)
+            wait_until(lambda: len(sent) == THREADS_PER_POOL)
+            has_timed_out.set()
+            return await gather(tasks)
+
+    return asyncio.run(main())
+
+
 @pytest.mark.parametrize("key", [None, "mine"])
-def test_queue_expires_during_an_outage(scripted_node, key):
-    node = scripted_node(HANG)
-    counters = connect(node, deadline=1)
-    errors = asyncio.run(gather(counters.increment("x", key=key) for _ in range(200)))
-    assert isinstance(errors[0], MayHaveCounted)
-    assert len(node.requests) <= MANY
-
-    # A call's wait starts when it is queued, so the last call may be sent after others expire.
-    expired = [error for error in errors if isinstance(error, Unreachable)]
-    assert len(expired) >= len(errors) - MANY
-    assert all(error.key.startswith(key or "generated:") for error in expired)
+def test_queue_expires_during_an_outage(monkeypatch, key):
+    errors = increment_during_outage(monkeypatch, outage_s=30, deadline=1, key=key)
+    assert all(isinstance(error, MayHaveCounted) for error in errors[:THREADS_PER_POOL])
+    assert all(isinstance(error, Unreachable) for error in errors[THREADS_PER_POOL:])
+    assert errors[-1].key.startswith(key or "generated:")
 
 
-def test_queue_survives_a_brief_pause(scripted_node):
-    counters = connect(scripted_node(*[HANG] * MANY, COUNTED), deadline=0.2)
-    results = asyncio.run(gather(counters.increment("x") for _ in range(2 * MANY)))
-    asyncio.run(counters.aclose())
-    assert 7 in results
+def test_queue_survives_a_brief_pause(monkeypatch):
+    errors = increment_during_outage(monkeypatch, outage_s=1.5, deadline=0.2)
+    assert all(isinstance(error, MayHaveCounted) for error in errors)  # Each call was sent.
 
 
 @pytest.mark.parametrize(
     "answer", [COUNTED, response(400), response(202)], ids=["200", "400", "202"]
 )
-@pytest.mark.parametrize("max_wait", [60, 0.5])
-def test_burst_outlasts_the_deadline_but_not_max_wait(scripted_node, monkeypatch, answer, max_wait):
-    send = Node.send
-    monkeypatch.setattr(Node, "send", lambda *arguments: time.sleep(0.1) or send(*arguments))
+@pytest.mark.parametrize(("max_wait", "expires"), [(60, False), (10, True)])
+def test_burst_outlasts_the_deadline_but_not_max_wait(
+    scripted_node, monkeypatch, answer, max_wait, expires
+):
+    node = scripted_node(answer)
+    simulate_time(monkeypatch, lambda: len(node.requests) / 4)  # The whole burst takes 50 s.
     monkeypatch.setattr("counter_client.aio.offload.MAX_WAIT_S", max_wait)
-    counters = connect(scripted_node(answer), deadline=2)
-    results = asyncio.run(gather(counters.increment("x", key=NO_KEY) for _ in range(10 * MANY)))
+    counters = connect(node, deadline=30)
+    results = asyncio.run(gather(counters.increment("x", key=NO_KEY) for _ in range(200)))
     asyncio.run(counters.aclose())
-    assert any(isinstance(each, Unreachable) for each in results) == (max_wait < 1)
+    assert any(isinstance(each, Unreachable) for each in results) == expires
 
 
 @pytest.mark.parametrize("options", [{"strict": True}, {"acks": 2}, {"durable": True}], ids=str)
