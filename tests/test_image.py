@@ -12,7 +12,7 @@ import pytest
 
 from tests.helpers import PROGRAM, require_program, run_program, wait_until
 
-pytestmark = pytest.mark.heavy
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
 
 IMAGE = "counter-server-test"
 

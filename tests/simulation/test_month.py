@@ -113,6 +113,7 @@ def service():
 
 
 @pytest.mark.heavy
+@pytest.mark.timeout(900)
 def test_nothing_keeps_growing_and_fresh_reads_recover(service):
     """The nodes are replaced every morning, and checked every midnight."""
     crash_day, friday, monday = 1, 2, 5
