@@ -43,8 +43,12 @@ class RaceDetector:
             writes=["stream_count"],
         )
 
+        lock = self.declare(node.admission)
+        self.guard(node.admission, lock, ["_tickets"], writes=["shed_count"])
+
         self.guard(node.replicator, self.declare(node.replicator), writes=["failed_syncs"])
-        self.guard(node.monitor, self.declare(node.monitor), ["_responses", "_durations"])
+        lock = self.declare(node.monitor)
+        self.guard(node.monitor, lock, ["_responses", "_durations"], writes=["skipped_when_full"])
         self.guard(node.monitor.refusals, self.declare(node.monitor.refusals), ["_refused_at"])
         reuse = node.monitor.key_reuse
         self.guard(reuse, self.declare(reuse), writes=vars(reuse))

@@ -44,10 +44,11 @@ Outcome = dict[str, object]  # An event's entry in the response.
 def write_events(node: Node, request: Request) -> Response:
     """POST /events: apply each event on its own, and then wait for all of them together."""
     concern = write_concerns.parse(node, request.query)
-    events = _parse_events(node, request)
 
     try:
-        outcomes, write_ids = _apply_events(node, events)
+        with batches.hold_slot(node, request, concern):
+            events = _parse_events(node, request)
+            outcomes, write_ids = _apply_events(node, events)
         confirmation = _wait_for_all(node, write_ids, concern)
     finally:
         # Push once, and last: a wait for ?acks syncs too, and an earlier push would repeat that.
@@ -103,7 +104,7 @@ def _handle_rejection(node: Node, error: Rejected, *, has_counted: bool) -> Outc
     events have counted, it needs its own type, since every other 503 promises that nothing did.
     """
     error = fullness.with_advice(node, error)
-    node.monitor.record_rejection(error)
+    node.monitor.record_skipped(error)
     if error.reason.status != HTTPStatus.SERVICE_UNAVAILABLE:
         return describe_problem(error)
     if has_counted:

@@ -116,6 +116,13 @@ def test_a_bad_request_changes_nothing(node, query, body):
     assert node.count("a") == 0
 
 
+def test_what_a_full_node_skips_is_in_the_metrics(start_node):
+    node = start_node(max_counters=1)
+    assert post(node, event("1"), event("2", {"b": 1}), {}).status_code == 207
+    assert node.post("/increments", json={"c": 1}, headers={"Prefer": "handling=lenient"}).ok
+    assert 'counter_writes_skipped_total{status="507"} 2\n' in node.get("/metrics").text
+
+
 def test_a_tenant_may_write_only_its_own_counters_and_has_its_own_keys(start_with_tokens):
     node = start_with_tokens("write acme acme/\nwrite bolt bolt/\ncount - acme/")
     events = event("1", {"acme/a": 1}), event("1", {"bolt/a": 1})
