@@ -7,6 +7,7 @@ request, or the whole call, can be repeated, even with the events in another ord
 import json
 import math
 from collections.abc import Iterator
+from http import HTTPStatus
 
 from ..client import Counters
 from ..errors import MayHaveCounted, NotCounted, NotSafeYet
@@ -16,6 +17,12 @@ from ..values import MAX_BATCH_BYTES, NO_KEY, WriteOptions, to_text
 from .events import Batch
 
 MAX_EVENTS = 100  # Nodes refuse more in one request.
+
+SOME_UNSENT = "only some of the events were sent, so repeat the call"
+SOME_REFUSED = (
+    "some of the events were refused, and the others are not yet fully replicated or saved,"
+    " so repeat the call"
+)
 
 
 def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
@@ -37,13 +44,16 @@ def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
 
 
 def send_events(
-    counters: Counters, events: list[str], options: WriteOptions
+    counters: Counters, events: list[str], options: WriteOptions, *, has_refusals: bool
 ) -> list[results.Outcome]:
     """Send encoded events in order, and return the new counts or the error of each.
 
+    Args:
+        has_refusals: The call had further events, which were too invalid to be encoded.
+
     Raises:
-        CounterError: A request has failed. If some events may have counted while others have not
-            been sent, this is `MayHaveCounted`, whatever the request's own error was.
+        CounterError: A request has failed. If some events may have counted while others were
+            refused or not sent, this is `MayHaveCounted`, whatever the request's own error was.
     """
     outcomes: list[results.Outcome] = []
     for group in _split(events):
@@ -53,13 +63,16 @@ def send_events(
             response = counters._write(request, **(options | WriteOptions(key=NO_KEY)))
         except NotCounted as error:
             if outcomes:
-                raise _partly_recorded(error) from error
+                raise _partly_recorded(f"{SOME_UNSENT}: {error}", error) from error
             raise
         except NotSafeYet as error:
             if len(outcomes) + len(group) < len(events):
-                raise _partly_recorded(error) from error
+                raise _partly_recorded(f"{SOME_UNSENT}: {error}", error) from error
+            if has_refusals or isinstance(error, results.NotSafeYetWithRefusals):
+                raise _partly_recorded(SOME_REFUSED, error) from error
             raise
         outcomes += results.parse_outcomes(request, response)
+        has_refusals = has_refusals or response.status == HTTPStatus.MULTI_STATUS
     return outcomes
 
 
@@ -78,8 +91,8 @@ def _split(events: list[str]) -> Iterator[list[str]]:
         yield group
 
 
-def _partly_recorded(cause: NotCounted | NotSafeYet) -> MayHaveCounted:
-    error = MayHaveCounted(f"only some of the events were sent, so repeat the call: {cause}")
+def _partly_recorded(message: str, cause: NotCounted | NotSafeYet) -> MayHaveCounted:
+    error = MayHaveCounted(message)
     error.type = cause.type
     error.tries = cause.tries
     error.retry_after = cause.retry_after

@@ -188,7 +188,8 @@ class Meter:
 
         Raises:
             EventsRefused: Some events are invalid or were refused, and the error lists them. All
-                others have been recorded.
+                others have been recorded. If they are not safe yet, the call raises
+                `MayHaveCounted` instead.
         """
         events = to_list("events", events)
         for event in events:
@@ -207,7 +208,9 @@ class Meter:
                 refused.append(RefusedEvent(index, event, error))
 
         try:
-            outcomes = bulk.send_events(self._counters, encoded, self._write_options)
+            outcomes = bulk.send_events(
+                self._counters, encoded, self._write_options, has_refusals=bool(refused)
+            )
         except NotCounted as error:
             self._add_advice(error)
             raise

@@ -27,13 +27,17 @@ PEER_PROBLEMS = ("/problems/peers-dead", "/problems/peers-late")
 # A node has become unavailable after it had counted some of a request's events.
 INTERRUPTED = "/problems/interrupted"
 
-# Otherwise, a node's 503 has one of these types. Any other 503 comes from a proxy.
+# A node has more large writes than it can apply in time. It still serves all other requests.
+OVERLOADED = "/problems/overloaded"
+
+# Apart from INTERRUPTED, a node's 503 has one of these types. Any other 503 comes from a proxy.
 UNAVAILABLE_PROBLEMS = (
     "/problems/not-ready",
     "/problems/stopping",
     "/problems/time-unknown",
     "/problems/keys-full",
     "/problems/connections-full",
+    OVERLOADED,
 )
 
 EVENTS_UNSUPPORTED = "POST /events was not found; upgrade the nodes to 5.2, and check any proxy"
@@ -155,6 +159,10 @@ class GatewayUnavailable(MayHaveCounted):
     """
 
 
+class NotSafeYetWithRefusals(NotSafeYet):
+    """A node has refused some of a request's events, and the others are not safe yet."""
+
+
 def check_response(request: Request, response: Response) -> None:
     """Raise a `CounterError` unless the response reports success."""
     if is_from_node(response):
@@ -209,8 +217,10 @@ def create_error(request: Request, response: Response) -> CounterError:
 def create_not_safe_yet(response: Response) -> NotSafeYet:
     fields = response.fields
     progress = [f"{name}={fields[name]}" for name in ("acks", "durable") if name in fields]
+    has_refusals = any(event["status"] != HTTPStatus.OK for event in fields.get("events", []))
 
-    error = NotSafeYet(f"counted, but not yet fully replicated or saved: {' '.join(progress)}")
+    error_class = NotSafeYetWithRefusals if has_refusals else NotSafeYet
+    error = error_class(f"counted, but not yet fully replicated or saved: {' '.join(progress)}")
     error.count = fields.get("count", 0)
     return error
 

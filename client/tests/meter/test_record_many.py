@@ -146,7 +146,7 @@ def test_the_whole_request_is_repeated_at_the_next_node(scripted_node, connect, 
         ([counted(MAX_EVENTS, status=202)], MayHaveCounted),
         ([counted(MAX_EVENTS), response(503)], MayHaveCounted),
         ([counted(MAX_EVENTS), response(401)], MayHaveCounted),
-        ([counted(MAX_EVENTS), counted(1, status=202)], NotSafeYet),
+        ([counted(MAX_EVENTS), counted(1, status=202)], MayHaveCounted),
     ],
 )
 def test_an_error_describes_the_whole_call(scripted_node, connect, one_round, responses, expected):
@@ -154,6 +154,29 @@ def test_an_error_describes_the_whole_call(scripted_node, connect, one_round, re
     meter = Meter(connect(scripted_node(*responses)), "calls")
     with pytest.raises(expected):
         meter.record_many([*new_events(MAX_EVENTS + 1), Event("", "acme", 1, time=NOW)])
+
+
+TOO_OLD = {"status": 400, "type": "/problems/key-too-old", "detail": "a reason"}
+RECORDED = {"status": 200, "counts": {}}
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "expected"),
+    [
+        (RECORDED, RECORDED, NotSafeYet),
+        (TOO_OLD, RECORDED, MayHaveCounted),
+        (RECORDED, TOO_OLD, MayHaveCounted),
+    ],
+)
+def test_only_a_call_without_refusals_is_not_safe_yet(
+    scripted_node, connect, one_round, first, last, expected
+):
+    node = scripted_node(
+        response(207 if first is TOO_OLD else 200, {"events": [first] * MAX_EVENTS}),
+        response(202, {"events": [RECORDED, last], "acks": 1}),
+    )
+    with pytest.raises(expected):
+        Meter(connect(node), "calls").record_many(new_events(MAX_EVENTS + 2))
 
 
 def test_an_older_node_has_to_be_upgraded(scripted_node, connect):
