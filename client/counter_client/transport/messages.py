@@ -15,6 +15,8 @@ from urllib3 import BaseHTTPResponse
 from ..keys import IdempotencyKey
 from ..values import to_text
 
+MIN_LARGE_BYTES = 1024  # Nodes queue batches and events from this size on.
+
 
 @dataclass
 class Request:
@@ -54,6 +56,12 @@ class Request:
     def is_idempotent(self) -> bool:
         """Whether the nodes would recognize a retry of this write."""
         return self.key is not None or self.has_events
+
+    @property
+    def is_large_write(self) -> bool:
+        """Whether a busy node may queue this request, and so should be told our timeout."""
+        is_large = len(self.body or b"") >= MIN_LARGE_BYTES
+        return is_large and self.path in ("/increments", "/events")
 
     @property
     def peer_wait(self) -> float | None:

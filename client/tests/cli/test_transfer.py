@@ -5,9 +5,10 @@ import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from counter_client import Counters, MayHaveCounted
+from counter_client import Counters, MayHaveCounted, Row
+from counter_client.cli.transfer import send_batch
 from counter_client.testing import run_node
-from scripted_node import response
+from scripted_node import COUNTED, CUT, OVERLOADED, response
 
 from tests.helpers import wait_until, write_private
 
@@ -407,3 +408,17 @@ def test_dry_run_names_the_rows_that_it_would_skip(load):
 
 def test_fraction_is_explained(load):
     assert "the count must be an integer, not '1.5'" in load("fraction,1.5").stderr
+
+
+def test_import_waits_for_as_long_as_a_node_is_overloaded(load, scripted_node, one_attempt):
+    node = scripted_node(OVERLOADED, COUNTED, OVERLOADED, OVERLOADED, COUNTED)
+    status, output, errors = load("a,1", options=["--add", "--servers", node])
+    assert (status, output) == (0, "rows imported: 1\n")
+    assert errors.count("overloaded") == 3
+
+
+def test_a_doubtful_batch_keeps_its_key_and_its_doubt(connect, scripted_node, one_attempt):
+    node = scripted_node(CUT, OVERLOADED, response(401))
+    with pytest.raises(MayHaveCounted, match="an earlier attempt may have counted"):
+        send_batch(connect(node), [Row("a", None, 1)], replace=True)
+    assert node.keys == node.keys[:1] * 3

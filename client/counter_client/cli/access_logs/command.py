@@ -32,7 +32,7 @@ from ..output import (
     show_progress,
     warn,
 )
-from ..transfer import check_batch, fail_on_new_rejections
+from ..transfer import check_batch, fail_on_new_rejections, send_batch
 from .formats import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
 from .views import SITE_MARKER, SiteOptions, site_name
@@ -266,6 +266,6 @@ def write_days(
                     # and is_partly_imported() would not recognize that partial batch on a rerun.
                     rejections = check_batch(counters, batch, replace=True)
                     if not rejections:
-                        rejections = counters.write_rows(batch, replace=True).rejected
+                        rejections = send_batch(counters, batch, replace=True).rejected
                     fail_on_new_rejections(rejections, set(), f"{advice} once that is fixed")
             advance(1)

@@ -2,12 +2,13 @@
 
 import gzip
 import io
+import itertools
 import os
 import subprocess
 import sys
 
 import pytest
-from counter_client import Counters
+from counter_client import Counters, Unreachable
 from counter_client.testing import run_node
 from log_lines import caddy_line, day, log_line
 
@@ -252,4 +253,20 @@ def test_a_closed_pipe_does_not_cancel_the_import(run, counters):
     os.close(reader)
     with open(writer, "w") as pipe:
         subprocess.run([*command, "import-log"], input=log_line().encode(), stdout=pipe, check=True)
+    assert list_counts(counters) == {ABOUT: 1}
+
+
+def test_an_import_waits_for_an_overloaded_node(load, counters, monkeypatch, one_attempt):
+    overloaded = Unreachable("busy")
+    overloaded.type = "/problems/overloaded"
+    is_shed = itertools.cycle([True, False])  # both the dry run and the write
+    write_rows = Counters.write_rows
+
+    def shed_or_write(*arguments, **options):
+        if next(is_shed):
+            raise overloaded
+        return write_rows(*arguments, **options)
+
+    monkeypatch.setattr(Counters, "write_rows", shed_or_write)
+    assert load([log_line("/about")], SITE).stderr.count("overloaded") == 2
     assert list_counts(counters) == {ABOUT: 1}
