@@ -83,17 +83,29 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is rejecting peer requests."}
 
-      # One 500 or 507 is enough. A 503 has to persist, because any restart causes a few.
+      # One 500 or 507 is enough, even for a single event. A 503 has to persist, because any
+      # restart causes a few. The 503s of large writes that are being shed have the next alert.
       - alert: CounterRequestsFail
         expr: >
           sum by (job, instance, status) (
           rate(counter_http_requests_total{route!="/readyz", status="503"}[2m]) > 0
+          unless (counter_http_requests_total{route=~"/increments|/events"}
+          and on (job, instance) rate(counter_writes_shed_total[2m]) > 0)
+          or rate(counter_writes_skipped_total[5m]) > 0
           or rate(counter_http_requests_total{status=~"500|507"}[5m]) > 0
           or counter_http_requests_total{status=~"500|507"}
           unless counter_http_requests_total offset 5m)
         for: 3m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is returning {{ $labels.status }}."}
+
+      # A short backlog needs no attention, because the callers of shed writes retry.
+      - alert: CounterOverloaded
+        expr: rate(counter_writes_shed_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has more large writes than it can apply."
 
       # Several nodes find the same conflict, so one alert covers the cluster.
       - alert: CounterKeyConflict

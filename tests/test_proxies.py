@@ -17,7 +17,16 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from counter.crdt.table import WriteId
-from tests.helpers import DEADLINE_S, PROGRAM, Client, require_program, wait_until, write_private
+from tests.helpers import (
+    DEADLINE_S,
+    PROGRAM,
+    Client,
+    get_problem,
+    occupy_slots,
+    require_program,
+    wait_until,
+    write_private,
+)
 from tests.test_docs import find_blocks, read
 
 pytestmark = pytest.mark.heavy
@@ -216,6 +225,20 @@ def test_batches_are_counted(proxy):
 def test_oversized_body_is_rejected(start_proxy, node):
     proxy = start_proxy([node.address] * 3)
     assert proxy.post("/increments", data=" " * 200_000).status_code == 413
+
+
+def test_an_overloaded_node_is_neither_bypassed_nor_skipped(start_proxy, start_node):
+    first, second = start_node(), start_node()
+    wait_until(lambda: first.get("/readyz").ok and second.get("/readyz").ok)
+    proxy = start_proxy([first.address, second.address, second.address])
+    batch = {f"counter-{number}": 1 for number in range(100)}
+    with occupy_slots(first):
+        response = proxy.post("/increments?acks=1&timeout=1", json=batch)
+        assert get_problem(response) == (503, "overloaded")
+        assert response.headers["Content-Type"] == "application/problem+json"
+        assert response.headers["Retry-After"] == "1"
+        assert proxy.post("/increment").ok
+    assert (first.count(), second.count("counter-0")) == (1, 0)
 
 
 def test_streams_are_not_buffered(proxy):
