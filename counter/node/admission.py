@@ -43,10 +43,10 @@ OVERLOADED_DETAIL = "this node is overloaded with large writes; retry, or send f
 
 @dataclass(frozen=True, eq=False)
 class Ticket:
-    """A write's place in the queue. `has_slot` is set once the write may run."""
+    """A write's place in the queue. `slot_granted` is set once the write may run."""
 
     has_timeout: bool
-    has_slot: threading.Event
+    slot_granted: threading.Event
 
 
 class AdmissionQueue:
@@ -75,7 +75,7 @@ class AdmissionQueue:
             Rejected: The write has been shed, or this node is stopping. The block has not run.
         """
         max_wait_s = max(timeout_s / 2, MIN_WAIT_S) if timeout_s else math.inf
-        ticket = Ticket(has_timeout=timeout_s > 0, has_slot=threading.Event())
+        ticket = Ticket(has_timeout=timeout_s > 0, slot_granted=threading.Event())
         self._add(ticket)
         try:
             self._wait(ticket, max_wait_s, has_disconnected)
@@ -91,7 +91,7 @@ class AdmissionQueue:
     def _add(self, ticket: Ticket) -> None:
         with self._lock:
             # Writes without a timeout can make the queue so long that all others would be shed. So
-            # a write with a timeout goes ahead of all but the first few, which thus keep moving.
+            # a write with a timeout overtakes them, except the oldest few, which must not starve.
             position = len(self._tickets)
             untimed = [index for index, each in enumerate(self._tickets) if not each.has_timeout]
             if ticket.has_timeout and len(untimed) > SLOTS:
@@ -106,7 +106,7 @@ class AdmissionQueue:
 
     def _assign_slots(self) -> None:
         for ticket in self._tickets[:SLOTS]:
-            ticket.has_slot.set()
+            ticket.slot_granted.set()
 
     def _wait(
         self, ticket: Ticket, max_wait_s: float, has_disconnected: Callable[[], bool]
@@ -114,10 +114,10 @@ class AdmissionQueue:
         """Return once a ticket has a slot, or raise Rejected in the module's three cases."""
         queued_at = self._clock.monotonic()
         waited_s = 0.0
-        while not ticket.has_slot.is_set():
+        while not ticket.slot_granted.is_set():
             if waited_s >= max_wait_s:
                 raise self._shed()
-            ticket.has_slot.wait(min(max_wait_s - waited_s, LONG_WAIT_S))
+            ticket.slot_granted.wait(min(max_wait_s - waited_s, LONG_WAIT_S))
             waited_s = self._clock.monotonic() - queued_at
 
             if self._store.is_closed:

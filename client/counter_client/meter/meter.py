@@ -188,8 +188,8 @@ class Meter:
 
         Raises:
             EventsRefused: Some events are invalid or were refused, and the error lists them. All
-                others have been recorded. If they are not safe yet, the call raises
-                `MayHaveCounted` instead.
+                others have been recorded. If the recorded ones are not yet replicated or saved,
+                the call raises `MayHaveCounted` instead.
         """
         events = to_list("events", events)
         for event in events:
