@@ -23,10 +23,19 @@ from requests.adapters import HTTPAdapter
 from urllib3 import Retry
 from urllib3.connection import HTTPConnection
 
-from counter.cluster.protocol import MAX_PEERS, Message
+from counter.cluster.protocol import MAX_PEERS, Message, to_json
 from counter.config import Config
+from counter.crdt.blocks import Amounts
+from counter.crdt.row_keys import AnySubtotal, Baseline, Duplicates, Undo
+from counter.crdt.table import Row
 
-MAX_POOLED_ROWS = 2000  # Merging this many rows costs much more than opening a connection.
+MAX_POOLED_BYTES = 256 * 1024  # A slow link of 1 Mbit/s uploads this much in two seconds.
+
+# Approximate sizes in JSON.
+ROW_BYTES = 100  # without the row's name and numbers
+AMOUNT_BYTES = 8
+HASH_BYTES = 18
+
 MAX_ACK_TIMEOUT_S = 60.0
 
 # With TCP_USER_TIMEOUT, a single lost probe closes the connection. This delay is longer than a
@@ -62,8 +71,27 @@ def new_pooled_session(config: Config, retry: Retry) -> requests.Session:
 
 
 def is_large(message: Message) -> bool:
-    """Return whether a sync may take long to upload. A big batch's record counts as many rows."""
-    return len(message.rows or []) + sum(page.size for page in message.pages) > MAX_POOLED_ROWS
+    """Return whether a sync may take long to upload, by an estimate of its size in bytes."""
+    size = sum(len(page.data) for page in message.pages) * 4 // 3  # Pages are sent in base64.
+    for row in message.rows or []:
+        size += _estimate_bytes(row)
+        if size > MAX_POOLED_BYTES:
+            break  # A sync can have millions of rows.
+    return size > MAX_POOLED_BYTES
+
+
+def _estimate_bytes(row: Row) -> int:
+    """Return roughly how large a row is in JSON, at a fraction of the cost of encoding it."""
+    size = ROW_BYTES
+    key = row.key.subtotal if isinstance(row.key, Baseline | Undo) else row.key
+    if isinstance(key, AnySubtotal):
+        size += len(to_json(key.counter))  # Beyond ASCII, a character takes 6 or 12 bytes.
+
+    if isinstance(row.value, Amounts):
+        size += AMOUNT_BYTES * len(row.value.values) + HASH_BYTES * len(row.value.hashes)
+    elif isinstance(row.value, Duplicates):
+        size += AMOUNT_BYTES * len(row.value.numbers)
+    return size
 
 
 def _keep_supported(tcp_options: dict[str, int]) -> list[SocketOption]:

@@ -1,6 +1,8 @@
 """The connections between nodes: they are reused, and replaced if they die silently."""
 
 import ctypes
+import itertools
+import secrets
 import socket
 import struct
 import sys
@@ -9,13 +11,14 @@ import pytest
 
 from counter.cluster import transport
 from counter.cluster.protocol import SYNC
-from counter.cluster.sessions import MAX_POOLED_ROWS, new_pooled_session
+from counter.cluster.sessions import MAX_POOLED_BYTES, is_large, new_pooled_session
 from counter.cluster.signing import Signer
 from counter.config import Config
+from counter.crdt.retries.records import IdempotencyKey
 from counter.errors import PeerError
 from replication import new_retry
 from tests.cluster.fakes import new_idle_node, new_member, new_message, respond
-from tests.helpers import HOUR, apply
+from tests.helpers import HOUR, NOW, add, apply, new_store, reset
 
 only_on_linux = pytest.mark.skipif(sys.platform != "linux", reason="requires TCP_USER_TIMEOUT")
 SO_ATTACH_FILTER = 26
@@ -72,7 +75,7 @@ def test_a_connection_that_has_died_silently_is_replaced(node):
 
 
 @only_on_linux
-@pytest.mark.parametrize(("rows", "may_stall"), [(1, False), (MAX_POOLED_ROWS + 1, True)])
+@pytest.mark.parametrize(("rows", "may_stall"), [(1, False), (3000, True)])
 def test_only_a_large_sync_may_stall_and_both_kinds_are_retried(rows, may_stall):
     sessions = []
 
@@ -91,6 +94,56 @@ def test_only_a_large_sync_may_stall_and_both_kinds_are_retried(rows, may_stall)
     has_timeout = (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) in get_socket_options(session)
     assert has_timeout != may_stall
     assert session.get_adapter("http://").max_retries.total > 0
+
+
+def fill_with_members(store, number):
+    for member in range(64):
+        add(store, f"c{number}@1d:unique", f"member-{member}")
+
+
+def fill_with_days(store, number):
+    for day in range(32):
+        add(store, f"c{number}@1d", 10**9, at=NOW - day * 24 * HOUR)
+
+
+def fill_with_resets(store, number):
+    add(store, f"{number:x>250}")
+    reset(store, f"{number:x>250}", 5)
+
+
+def fill_with_keys(store, number):
+    for _ in range(100):
+        add(store, "c", key=IdempotencyKey(secrets.token_hex(8), secrets.token_hex(8), HOUR))
+
+
+@pytest.mark.parametrize(
+    "fill",
+    [
+        lambda store, number: add(store, f"c{number}"),
+        lambda store, number: add(store, f"{number:x>250}"),
+        lambda store, number: add(store, f"{number:é>120}"),
+        fill_with_members,
+        fill_with_days,
+        fill_with_resets,
+        fill_with_keys,
+    ],
+    ids=["short names", "long names", "escaped names", "members", "days", "resets", "keys"],
+)
+def test_a_sync_is_large_by_its_bytes_whatever_it_carries(fill):
+    store, numbers = new_store(), itertools.count()
+
+    def grow_to(size):
+        """Add rows until a sync has `size` bytes, and return that sync."""
+        while True:
+            for number in itertools.islice(numbers, 50):
+                fill(store, number)
+            delta = store.delta({})
+            message = new_message(new_member())._replace(rows=delta.rows, pages=delta.pages)
+            if sum(map(len, message.encode())) > size:
+                return message
+
+    assert not is_large(grow_to(MAX_POOLED_BYTES / 4))
+    assert is_large(grow_to(MAX_POOLED_BYTES * 1.5))
 
 
 @only_on_linux
