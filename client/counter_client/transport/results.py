@@ -13,13 +13,14 @@ from typing import Any
 
 from ..errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refused, Unreachable
 from ..names import is_unique, unescape_formulas
-from ..values import AnyRow, Count, Receipt, Row
+from ..values import AnyRow, Count, Reason, Receipt, Row
 from .messages import Request, Response
 
 MAX_EXACT_UNIQUE_COUNT = 10_000
 
 # A response with any other content type, such as an HTML error page, comes from a proxy.
 NODE_CONTENT_TYPES = ("application/", "text/csv", "text/event-stream")
+PROBLEM_CONTENT_TYPE = "application/problem+json"  # Every error of a node has this type.
 
 # A node could not reach the peers that it needed for a fresh read or a strict write.
 PEER_PROBLEMS = ("/problems/peers-dead", "/problems/peers-late")
@@ -65,8 +66,8 @@ def parse_receipt(response: Response, rows: list[AnyRow]) -> Receipt:
     """Return the outcome of a batch, given its rows in the order in which they were sent."""
     rejected = []
     for rejection in response.fields.get("rejected", []):
-        row = rows[rejection["entry"]]
-        rejected.append((row, rejection["detail"]))
+        reason = Reason(rejection["detail"], rejection.get("type", ""))
+        rejected.append((rows[rejection["entry"]], reason))
 
     is_confirmed = response.status == HTTPStatus.OK
     return Receipt(rejected=rejected, replayed=response.is_replay, confirmed=is_confirmed)
@@ -181,7 +182,7 @@ def check_response(request: Request, response: Response) -> None:
     error = create_error(request, response)
     error.status = response.status
     error.type = response.fields.get("type", "")
-    error.detail = describe_problem(response)
+    error.detail = describe_problem(request, response)
     error.node_time = response.fields.get("time")
     error.retry_after = parse_retry_after(response)
     raise error
@@ -191,7 +192,7 @@ def create_error(request: Request, response: Response) -> CounterError:
     """Return an exception of the right class for an unsuccessful response."""
     status = response.status
     problem_type = response.fields.get("type")
-    detail = describe_problem(response)
+    detail = describe_problem(request, response)
 
     if status == HTTPStatus.ACCEPTED and is_from_node(response):
         return create_not_safe_yet(response)
@@ -228,7 +229,7 @@ def create_not_safe_yet(response: Response) -> NotSafeYet:
 def create_out_of_bounds(response: Response) -> OutOfBounds:
     fields = response.fields
 
-    error = OutOfBounds(f"{fields.get('name')}: {describe_problem(response)}")
+    error = OutOfBounds(f"{fields.get('name')}: {fields.get('detail')}")
     error.name = fields.get("name", "")
     error.count = fields.get("count", 0)
     return error
@@ -239,9 +240,19 @@ def is_from_node(response: Response) -> bool:
     return response.content_type.startswith(NODE_CONTENT_TYPES)
 
 
-def describe_problem(response: Response) -> str:
+def describe_problem(request: Request, response: Response) -> str:
     """Return the node's explanation, or else a status line such as "502 Bad Gateway"."""
-    return response.fields.get("detail") or f"{response.status} {response.reason}"
+    problem: str = response.fields.get("detail") or f"{response.status} {response.reason}"
+    if not 400 <= response.status < 500 or response.content_type.startswith(PROBLEM_CONTENT_TYPE):
+        return problem
+
+    # Every error of a node is a problem document, so this one is a proxy's, even if it is JSON.
+    # A firewall may answer a large body with 403, which would otherwise suggest a wrong token.
+    problem = f"{problem}, but not from a node; check the URL and any proxy"
+    if request.is_large_write:
+        size = len(request.body or b"")
+        problem += f", which must allow bodies of 64 KiB; this one had {size:,} bytes"
+    return problem
 
 
 def parse_retry_after(response: Response) -> float:
