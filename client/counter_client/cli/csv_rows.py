@@ -31,12 +31,12 @@ START_OF_DAY = re.compile(
 )
 
 
-def read_records(file: TextIO) -> list[Record]:
-    """Parse CSV, or exit if it is malformed."""
+def read_records(file: TextIO, *, replace: bool) -> list[Record]:
+    """Parse CSV, or exit if it is malformed. `replace` is the option --set."""
     records = []
     try:
         with read_with_progress(file, file, "Reading") as lines:
-            reader = csv.reader(warn_if_truncated(lines), strict=True)
+            reader = csv.reader(warn_if_truncated(lines, replace=replace), strict=True)
             for cells in reader:
                 if cells and not is_header(cells):
                     records.append(parse_record(cells))
@@ -51,12 +51,15 @@ def read_records(file: TextIO) -> list[Record]:
     return records
 
 
-def warn_if_truncated(lines: Iterable[str]) -> Iterator[str]:
+def warn_if_truncated(lines: Iterable[str], *, replace: bool) -> Iterator[str]:
     """Yield the lines. Warn if the last has no line break, since 1500 may have been cut to 15."""
     for line in lines:
         if not line.endswith("\n"):
             warn(f"the last line has no line break; check that it is not cut off: {line!r}")
-            warn("if it is, import the complete file with --set")
+            if replace:
+                warn("if it is, import the complete file with --set")
+            else:  # --set would also erase the counts that this file was added to.
+                warn("if it is, import only the missing amounts afterwards, with --add")
         yield line
 
 

@@ -17,17 +17,6 @@ def day(days_ago):
     return datetime.now(timezone.utc).date() - timedelta(days_ago)
 
 
-@pytest.fixture
-def load(run, tmp_path):
-    """A function that imports the given lines."""
-
-    def load(*lines, options=()):
-        (tmp_path / "counts.csv").write_text("".join(f"{line}\n" for line in lines))
-        return run("import", tmp_path / "counts.csv", *options)
-
-    return load
-
-
 def test_export_and_import_copy_windows_to_another_cluster(run, load, counter_node):
     run("incr", 'copy/a,"b"', -3)
     run("incr", "copy/daily@1d", 5, "--at", day(300))
@@ -172,11 +161,6 @@ def test_header_may_be_capitalized(load):
     assert load("Name,Start,Count", "capitals,,1").status == 0
 
 
-def test_a_file_of_invalid_rows_does_not_flood_the_terminal(load):
-    errors = load(*(f"a/../{number},1" for number in range(1000))).stderr.splitlines()
-    assert (len(errors), errors[-2]) == (22, "counter: rows rejected: 1,000")
-
-
 def test_dry_run_adds_nothing(run, load):
     assert load("dry,5", options=["--dry-run"]).stdout == "rows to import: 1\n"
     assert run("get", "dry").stdout == "0\n"
@@ -317,7 +301,7 @@ def test_repeated_import_does_not_pretend_to_add_the_skipped_rows(run, load, mon
         status, output, errors = load("a,5", "b,5", options=["--add"])
         assert status == 1
         assert output == "rows imported: 0\nrows that an earlier run added or skipped: 2\n"
-        assert "use --set" in errors
+        assert "--set" not in errors, "it would erase the 1 that `a` had before"
         assert "a file with only those rows" in errors
 
         load("b,5", options=["--add"])

@@ -32,7 +32,8 @@ from ..output import (
     show_progress,
     warn,
 )
-from ..transfer import check_batch, fail_on_new_rejections, send_batch
+from ..rejections import fail_on_new_rejections
+from ..transfer import check_batch, send_batch
 from .formats import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
 from .views import SITE_MARKER, SiteOptions, site_name

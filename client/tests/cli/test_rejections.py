@@ -1,0 +1,125 @@
+"""What `counter import` does about rejected rows, and what following its advice leads to."""
+
+import pytest
+from counter_client import Counters
+from counter_client.testing import run_node
+from log_lines import day
+
+from tests.helpers import wait_until
+
+SET_AND_SKIP = ["--set", "--skip-rejected"]
+
+
+@pytest.fixture(autouse=True)
+def empty_node(run, counter_node, monkeypatch):
+    monkeypatch.setenv("COUNTER_SERVERS", counter_node)
+
+
+@pytest.mark.parametrize("options", [["--set"], SET_AND_SKIP, [*SET_AND_SKIP, "--dry-run"]])
+def test_a_corrected_file_of_events_wipes_no_counts(run, load, options):
+    lines = [f"sales@1d,{day(ago)}T{hour:02}:00:00Z,10" for ago in (2, 3) for hour in range(24)]
+    load(*lines)
+    lines[4] = lines[4].replace(",10", ",11")
+    status, _, errors = load(*lines, options=options)
+    assert (status, "--skip-rejected" in errors) == (1, False)
+    assert "use --add with a file of only the differences" in errors
+    assert run("get", "sales@1d", "--last", 7).stdout == "480\n"
+
+    load(lines[4].replace(",11", ",1"), options=["--add"])
+    assert run("get", "sales@1d", "--last", 7).stdout == "481\n"
+
+
+@pytest.mark.parametrize(
+    "skipped",
+    [
+        f"a@1d,{day(2)}T10:00:00Z,1",
+        f"a@24h,{day(2)}T10:00:00Z,1",
+        f"a@1d,{day(2)}T00:00:00Z,{2**53}",
+    ],
+)
+def test_a_shared_window_is_found_across_batches_before_any_write(run, load, skipped):
+    others = [f"other/{number},1" for number in range(1000)]
+    lines = [f"a@1d,{day(2)},5", *others, skipped, f"b@1d,{day(2)}T10:00:00Z,1"]
+    assert load(*lines, options=SET_AND_SKIP).status == 1
+    assert run("ls").stdout == ""
+
+
+@pytest.mark.parametrize(
+    "skipped",
+    [
+        "a@1d,2001-01-01,1",
+        "a@1d,2001-01-01T10:00:00Z,1",
+        "a@1d,11/12/2026,1",
+        f"a@1d,{day(3)}T10:00:00Z,1",
+        f"a@1h,{day(2)}T00:30:00Z,1",
+        f"a@1d:unique,{day(2)},1",
+        f"b@1d,{day(2)}T10:00:00Z,1",
+    ],
+)
+def test_a_row_of_another_window_may_be_skipped(run, load, skipped):
+    assert load(f"a@1d,{day(2)},5", skipped, options=SET_AND_SKIP).status == 0
+    assert run("get", "a@1d", "--last", 7).stdout == "5\n"
+
+
+@pytest.mark.parametrize(
+    "line, advice",
+    [
+        ("a@1d,2001-01-01,1", "raise the nodes' --keep"),
+        ("b,1", "raise the nodes' --max-counters"),
+        ("a/../b,1", "correct the file"),
+    ],
+)
+def test_the_advice_suits_the_reason(load, line, advice):
+    with run_node("--max-counters", "2") as url:
+        Counters(url).increment_many({"other": 1, "a@1d": 1} if line == "b,1" else {"other": 1})
+        errors = load(line, options=["--servers", url]).stderr
+    assert errors.splitlines()[-1] == f"counter: nothing was imported; {advice}"
+
+
+@pytest.mark.parametrize("is_terminal, listed", [(True, 20), (False, 1000)])
+def test_only_a_terminal_gets_a_short_list(load, monkeypatch, is_terminal, listed):
+    monkeypatch.setattr("counter_client.cli.rejections.is_terminal", lambda _stream: is_terminal)
+    errors = load(*(f"a/../{number},1" for number in range(1000))).stderr
+    assert (errors.count("counter: a/../"), "rows rejected: 1,000" in errors) == (listed, True)
+
+
+def test_the_advice_for_a_file_that_was_cut_off_keeps_earlier_counts(run, load, tmp_path):
+    run("incr", "a", 7)
+    (tmp_path / "cut.csv").write_text("a,15")
+    errors = run("import", "--add", tmp_path / "cut.csv").stderr
+    assert ("only the missing amounts" in errors, "--set" in errors) == (True, False)
+    load("a,1485", options=["--add"])
+    assert run("get", "a").stdout == "1507\n"
+
+
+def test_an_import_can_be_finished_if_the_node_fills_during_a_write(run, load, monkeypatch):
+    write_rows = Counters.write_rows
+    lines = ["a,1", "b,2", "c@1d,2001-01-01,3"]
+
+    def fill_first(counters, rows, **options):
+        if not options.get("dry_run"):
+            counters.increment_many({"other": 1, "another": 1})
+        return write_rows(counters, rows, **options)
+
+    with run_node("--max-counters", "3") as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        with monkeypatch.context() as patch:
+            patch.setattr(Counters, "write_rows", fill_first)
+            status, _, errors = load(*lines, options=["--skip-rejected"])
+        assert (status, "with --add --skip-rejected" in errors) == (75, True)
+
+        run("delete", "other")
+        run("delete", "another")
+        wait_until(lambda: load("b,2", "d,1", options=["--dry-run"]).status == 0)
+        assert load(*lines, options=["--add", "--skip-rejected"]).status == 0
+        load("a,1", "b,2", options=["--add"])  # the rows that the first run has listed
+        assert run("ls").stdout == "a\t1\nb\t2\n"
+
+
+def test_the_advice_at_a_terminal_lists_all_skipped_rows(load, monkeypatch):
+    lines = ["a,1", *(f"a/../{number},1" for number in range(30))]
+    with monkeypatch.context() as patch:
+        patch.setattr("counter_client.cli.rejections.is_terminal", lambda _stream: True)
+        assert "with --add --dry-run 2>" in load(*lines, options=["--skip-rejected"]).stderr
+    errors = load(*lines, options=["--skip-rejected", "--add", "--dry-run"]).stderr
+    assert errors.count("counter: a/../") == 30
