@@ -1,10 +1,14 @@
 """Times for people: words such as "yesterday" in options, and the labels of windows in tables."""
 
+import contextlib
 import re
 from datetime import date, datetime, timedelta
+from typing import NamedTuple
 
 RELATIVE_TIMES = ("today", "yesterday", "this-month", "last-month")
 
+MONTH = re.compile("[0-9]{4}-[0-9]{2}")
+DAY = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}")
 WIDTH = re.compile(r"[0-9]+(?P<unit>mo|[smhdw])")
 FORMATS_BY_UNIT = {
     "mo": "%Y-%m",
@@ -15,6 +19,25 @@ FORMATS_BY_UNIT = {
     "s": "%Y-%m-%d %H:%M:%S %Z",
 }
 HEADINGS_BY_WIDTH = {"1mo": "Month", "1w": "Week of", "1d": "Day", "1h": "Hour", "1m": "Minute"}
+
+
+class Period(NamedTuple):
+    """The values of --from and --to."""
+
+    start: str
+    end: str
+
+
+def to_period(time: str) -> Period | None:
+    """Return the period of a day or a month such as "2026-11", or None for any other text."""
+    with contextlib.suppress(ValueError, OverflowError):  # The date does not exist.
+        if DAY.fullmatch(time):
+            next_day = date.fromisoformat(time) + timedelta(days=1)
+            return Period(time, next_day.isoformat())
+        if MONTH.fullmatch(time):
+            in_next_month = date.fromisoformat(f"{time}-01") + timedelta(days=31)
+            return Period(time, f"{in_next_month:%Y-%m}")
+    return None
 
 
 def resolve(word: str, today: date) -> str:
