@@ -5,9 +5,11 @@ import re
 import subprocess
 import sys
 from datetime import datetime, timedelta, timezone
+from unittest.mock import Mock
 
 import pytest
 from counter_client import Counters
+from counter_client.cli.output import show_progress, warn
 from scripted_node import response
 
 from tests.helpers import wait_until
@@ -16,7 +18,7 @@ pytest.importorskip("rich")
 
 ESCAPE_CODE = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]")
 HIDE_CURSOR = b"\x1b[?25l"
-SHOW_CURSOR = b"\x1b[?25h"
+ERASE_LINE = "\r\x1b[2K"
 SLOW_COMMAND = """
 import sys
 from counter_client import Counters, cli
@@ -101,6 +103,18 @@ def test_a_narrow_terminal_gets_no_bars(show, counters, monkeypatch):
     assert show("top", "narrow/")[2].split() == ["narrow/a", "9,007,199,254,740,991"]
 
 
+@pytest.mark.parametrize("columns", [0, 20, 31])
+def test_a_terminal_without_room_for_a_count_gets_plain_lines(show, counters, monkeypatch, columns):
+    counters.reset("tight/a", 2**53 - 1)
+    monkeypatch.setenv("COLUMNS", str(columns))
+    assert show("top", "tight/") == [f"tight/a\t{2**53 - 1}"]
+
+
+def test_status_is_not_empty_in_a_terminal_without_columns(show, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "0")
+    assert "".join(show("status")).strip()
+
+
 def test_no_color_is_obeyed(run, terminal, counters, monkeypatch):
     counters.increment("color/a")
     cyan = "\x1b[36"
@@ -161,9 +175,33 @@ def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeyp
     assert run("delete", "--prefix", "slow/", "--yes").stdout == "counters deleted: 2\n"
 
 
+def test_a_warning_replaces_the_bar_and_an_interrupt_erases_it(terminal, capsys):
+    screen = []
+
+    def has_drawn_bar():
+        screen.append(capsys.readouterr().err)
+        return "Working" in screen[-1]
+
+    with pytest.raises(KeyboardInterrupt), show_progress("Working", 2):
+        wait_until(has_drawn_bar)
+        warn("a message")
+        wait_until(has_drawn_bar)
+        raise KeyboardInterrupt
+    lines = ("".join(screen) + capsys.readouterr().err).split("\n")
+    assert [line.rpartition(ERASE_LINE)[2] for line in lines] == ["counter: a message", ""]
+
+
+def test_a_job_in_the_background_draws_nothing(terminal, capsys, monkeypatch):
+    is_in_foreground = Mock(return_value=False)
+    monkeypatch.setattr("counter_client.cli.terminal._is_in_foreground", is_in_foreground)
+    with show_progress("Working"):
+        wait_until(lambda: is_in_foreground.call_count > 1)
+    assert capsys.readouterr().err == ""
+
+
 def test_the_cursor_is_visible_in_case_the_command_is_killed(slow_delete):
     _process, _terminal, screen = slow_delete
-    assert screen.rfind(SHOW_CURSOR) > screen.rfind(HIDE_CURSOR)
+    assert HIDE_CURSOR not in screen
 
 
 def test_a_command_outlives_the_terminal_that_showed_its_progress(slow_delete):
