@@ -148,11 +148,16 @@ export function formatRange(range) {
   return format.formatRange(start, end);
 }
 
-/** Return the start of a window as briefly as its Width allows: "Nov 2026", "2 Nov" or "09:00". */
-export function formatTick(start, width) {
+/**
+ * Return the start of a window as briefly as its Width allows: "Nov 2026", "2 Nov" or "09:00".
+ * With `needsDate`, a time has its date on a second line.
+ */
+export function formatTick(start, width, {needsDate}) {
   if (width.ms >= MONTHS.ms && MONTHS.floor(start) === start) return MONTH_TICK.format(start);
   if (width.followsCalendar || start % DAY_MS === 0) return DAY_TICK.format(start);
-  return (width.ms < MINUTE_MS ? SECOND_TICK : MINUTE_TICK).format(start);
+
+  const time = (width.ms < MINUTE_MS ? SECOND_TICK : MINUTE_TICK).format(start);
+  return needsDate ? `${time}\n${DAY_TICK.format(start)}` : time;
 }
 
 function createFormat(options) {

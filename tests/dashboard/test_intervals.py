@@ -68,3 +68,20 @@ def test_unique_counts_are_grouped_only_on_request_and_never_added_up(page, node
     assert "30 Nov 2026: 2" in read_bars(page, "people")
     page.open(node, "period=12-months&interval=month")
     assert [bar.split()[-1] for bar in read_bars(page, "people")[-4:]] == ["0", "2", "3", "1"]
+
+
+@pytest.mark.parametrize(
+    "zone, ticks",
+    [
+        ("UTC", ["11 Dec", "12 Dec", "13 Dec", "14 Dec"]),
+        ("Asia/Kolkata", ["23:30 10 Dec", "23:30 12 Dec"]),
+    ],
+)
+def test_hours_of_several_days_have_dates_on_the_axis(page, start_at, axe, zone, ticks):
+    node = start_at(f"{TODAY}T12:00+00:00", time_zone=zone)
+    node.post("/increment/calls@1h?at=2026-12-12T12:00:00Z").raise_for_status()
+    node.post("/increment/orders@1h?at=2026-12-12T12:00:00Z").raise_for_status()
+    page.open(node, "period=2026-12-11..2026-12-14")
+    labels = [" ".join(label.split()) for label in page.read_all(".ticks span")]
+    assert labels == 2 * ticks
+    page.check_layouts(axe)
