@@ -59,7 +59,8 @@ def warn_if_truncated(lines: Iterable[str], *, replace: bool) -> Iterator[str]:
             if replace:
                 warn("if it is, import the complete file with --set")
             else:  # --set would also erase the counts that this file was added to.
-                warn("if it is, import only the missing amounts afterwards, with --add")
+                warn("if it is, and nothing gets imported, use the complete file instead")
+                warn("if its rows do get imported, add only the missing amounts, with --add")
         yield line
 
 

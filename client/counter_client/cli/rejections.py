@@ -58,7 +58,8 @@ def fail_on_new_rejections(
     """Exit if a node rejects any rows other than the skippable ones."""
     new_rejections = [(row, reason) for row, reason in rejections if row not in skippable]
     if new_rejections:
-        fail(ExitStatus.MAY_HAVE_COUNTED, *map(describe_row, new_rejections), advice)
+        total = f"rows rejected: {len(new_rejections):,}"
+        fail(ExitStatus.MAY_HAVE_COUNTED, *map(describe_row, new_rejections), total, advice)
 
 
 def warn_of_rejections(rejections: list[Rejection], *, replace: bool) -> None:

@@ -123,3 +123,20 @@ def test_the_advice_at_a_terminal_lists_all_skipped_rows(load, monkeypatch):
         assert "with --add --dry-run 2>" in load(*lines, options=["--skip-rejected"]).stderr
     errors = load(*lines, options=["--skip-rejected", "--add", "--dry-run"]).stderr
     assert errors.count("counter: a/../") == 30
+
+
+def test_rows_that_set_has_skipped_are_not_to_be_added(run, load):
+    lines = [f"a@1d,{day(2)}T10:00:00Z,10", f"a@1d,{day(2)}T11:00:00Z,5", "b,1"]
+    load(*lines)
+    errors = load(*lines, options=SET_AND_SKIP).stderr
+    assert errors.endswith("use --set again, with one row for each window\n")
+    load(f"a@1d,{day(2)},16", options=["--set"])
+    assert run("get", "a@1d", "--last", 7).stdout == "16\n"
+
+
+def test_the_advice_for_a_corrected_file_keeps_counts_from_other_sources(run, load):
+    run("incr", "a", 1000)
+    load("a,10", options=["--add"])
+    assert "use --add with a file of only the differences" in load("a,11").stderr
+    load("a,1", options=["--add"])
+    assert run("get", "a").stdout == "1011\n"
