@@ -85,20 +85,20 @@ def fail_if_a_window_is_partly_rejected(
 ) -> None:
     """For --set, exit if a rejected row is in the same window as a row that would be set."""
     with show_progress("Comparing the rejected rows with the others"):
-        rejection = find_partly_rejected_window(counters, rows, rejections)
-    if rejection:
-        problem = "--set would replace that row's window with only a part of its rows"
+        row = find_partly_rejected_window(counters, rows, rejections)
+    if row:
+        warn_of_rejections(rejections, replace=True)
         fail(
             ExitStatus.REFUSED,
-            describe_row(rejection),
-            f"{NOTHING_IMPORTED}, because {problem}; {HOW_TO_CORRECT_EVENTS}",
+            f"--set would replace the window of {row.name},{row.at or ''} with a part of its rows",
+            f"{NOTHING_IMPORTED}; {HOW_TO_CORRECT_EVENTS}",
         )
 
 
 def find_partly_rejected_window(
     counters: Counters, rows: Iterable[AnyRow], rejections: list[Rejection]
-) -> Rejection | None:
-    """Return the first rejection that shares its window with an accepted row, if there is one."""
+) -> AnyRow | None:
+    """Return the first rejected row that shares its window with an accepted row, or None."""
     windows_by_time: dict[tuple[str, object], Window] = {}  # by suffix and time
 
     def locate(row: AnyRow) -> tuple[str, Window]:
@@ -112,20 +112,20 @@ def find_partly_rejected_window(
     # Find the windows that the accepted rows would set, and look for a rejected row in one of them.
     # Locating a row may take a request, so only counters with both kinds of row are examined.
     suspects = [
-        (row, reason)
+        row
         for row, reason in rejections
         if has_summed_windows(row) and reason.type != WINDOW_EXPIRED
     ]
-    suspect_names = {strip_window(row.name) for row, _reason in suspects}
+    suspect_names = {strip_window(row.name) for row in suspects}
     rejected = {row for row, _reason in rejections}
     accepted = [row for row in rows if row not in rejected and has_summed_windows(row)]
     windows_to_set = {locate(row) for row in accepted if strip_window(row.name) in suspect_names}
     names_to_set = {name for name, _window in windows_to_set}
 
-    for row, reason in suspects:
+    for row in suspects:
         try:
             if strip_window(row.name) in names_to_set and locate(row) in windows_to_set:
-                return row, reason
+                return row
         except Refused as error:
             if error.status != HTTPStatus.BAD_REQUEST:  # A row with a bad time has no window.
                 raise

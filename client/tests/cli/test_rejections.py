@@ -22,6 +22,7 @@ def test_a_corrected_file_of_events_wipes_no_counts(run, load, options):
     lines[4] = lines[4].replace(",10", ",11")
     status, _, errors = load(*lines, options=options)
     assert (status, "--skip-rejected" in errors) == (1, False)
+    assert "rows rejected: 46" in errors
     assert "use --add with a file of only the differences" in errors
     assert run("get", "sales@1d", "--last", 7).stdout == "480\n"
 
