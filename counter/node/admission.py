@@ -14,7 +14,12 @@ write leaves the queue with a 503, having changed nothing, in three cases:
 The first two are called *shedding*. A write without a timeout waits for as long as its caller does,
 since that caller may be a script that never retries.
 
-Source: "Addressing Cascading Failures", chapter 22 of Site Reliability Engineering (2016).
+If writes ran in their order of arrival, a flood of patient ones would keep the queue so long that
+every write with a short timeout was shed. So the writes with the same caller and the same timeout
+form a *flow*, and the flows take turns.
+
+Sources: "Addressing Cascading Failures", chapter 22 of Site Reliability Engineering (2016), and
+RFC 970 for fair queuing.
 """
 
 import contextlib
@@ -24,6 +29,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from counter.errors import Reason, Rejected
+from counter.node.access import Grant
 from counter.process.system import Clock
 from counter.store.store import Store
 
@@ -40,12 +46,14 @@ LONG_WAIT_S = 1.0
 
 OVERLOADED_DETAIL = "this node is overloaded with large writes; retry, or send fewer at a time"
 
+Flow = tuple[Grant, float]  # a caller and a timeout
+
 
 @dataclass(frozen=True, eq=False)
 class Ticket:
     """A write's place in the queue. `slot_granted` is set once the write may run."""
 
-    has_timeout: bool
+    flow: Flow
     slot_granted: threading.Event
 
 
@@ -64,10 +72,13 @@ class AdmissionQueue:
         self.shed_count = 0
 
     @contextlib.contextmanager
-    def slot(self, timeout_s: float, has_disconnected: Callable[[], bool]) -> Iterator[None]:
+    def slot(
+        self, caller: Grant, timeout_s: float, has_disconnected: Callable[[], bool]
+    ) -> Iterator[None]:
         """Wait for a slot, and hold it during a block, which must not wait for a peer or the disk.
 
         Args:
+            caller: The caller's permissions. Tokens with equal permissions are one caller.
             timeout_s: The request's ?timeout, or 0 if it has none.
             has_disconnected: Returns whether the caller has closed its connection.
 
@@ -75,7 +86,7 @@ class AdmissionQueue:
             Rejected: The write has been shed, or this node is stopping. The block has not run.
         """
         max_wait_s = max(timeout_s / 2, MIN_WAIT_S) if timeout_s else math.inf
-        ticket = Ticket(has_timeout=timeout_s > 0, slot_granted=threading.Event())
+        ticket = Ticket(flow=(caller, timeout_s), slot_granted=threading.Event())
         self._add(ticket)
         try:
             self._wait(ticket, max_wait_s, has_disconnected)
@@ -90,13 +101,7 @@ class AdmissionQueue:
 
     def _add(self, ticket: Ticket) -> None:
         with self._lock:
-            # Writes without a timeout can make the queue so long that all others would be shed. So
-            # a write with a timeout overtakes them, except the oldest few, which must not starve.
-            position = len(self._tickets)
-            untimed = [index for index, each in enumerate(self._tickets) if not each.has_timeout]
-            if ticket.has_timeout and len(untimed) > SLOTS:
-                position = untimed[SLOTS]
-            self._tickets.insert(position, ticket)
+            self._tickets.append(ticket)
             self._assign_slots()
 
     def _remove(self, ticket: Ticket) -> None:
@@ -106,7 +111,15 @@ class AdmissionQueue:
 
     def _assign_slots(self) -> None:
         for ticket in self._tickets[:SLOTS]:
-            ticket.slot_granted.set()
+            if not ticket.slot_granted.is_set():
+                ticket.slot_granted.set()
+                self._move_to_back(ticket.flow)
+
+    def _move_to_back(self, flow: Flow) -> None:
+        """End a flow's turn, by moving its waiting writes behind all the others."""
+        waiting = self._tickets[SLOTS:]
+        others = [ticket for ticket in waiting if ticket.flow != flow]
+        self._tickets[SLOTS:] = others + [ticket for ticket in waiting if ticket.flow == flow]
 
     def _wait(
         self, ticket: Ticket, max_wait_s: float, has_disconnected: Callable[[], bool]

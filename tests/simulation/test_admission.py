@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from counter.node.access import Grant
 from counter.node.admission import LONG_WAIT_S, MIN_WAIT_S, SLOTS
 
 pytestmark = pytest.mark.usefixtures("race_detector")
@@ -27,7 +28,7 @@ def occupy_slots(node, seconds):
     """Take every slot for a while, as slow writes would."""
 
     def hold():
-        with node.app.admission.slot(0, lambda: False):
+        with node.app.admission.slot(Grant(), 0, lambda: False):
             node.network.sleep(seconds)
 
     for _ in range(SLOTS):
@@ -113,6 +114,34 @@ def test_writes_with_and_without_a_timeout_do_not_starve_each_other(network, nod
     statuses.clear()
     network.run(2)
     assert set(statuses) == {("", 200), (timed, 200), (timed, 503)}
+
+
+def test_a_flood_with_a_long_timeout_does_not_lock_out_a_shorter_one(network, node):
+    slow_down_writes(node, 0.1)
+    for _ in range(100):
+        send(node, "/increments?acks=1&timeout=60")
+    replies = send(node, "/increments?acks=1&timeout=1")
+    network.run(1)
+    assert [reply.status for reply in replies] == [200]
+
+
+def test_callers_and_timeouts_take_turns(network, node):
+    flood = Grant(write=("flood/",)), 10
+    patient = Grant(write=("flood/",)), 0
+    other = Grant(write=("other/",)), 10
+    order = []
+
+    def write(flow):
+        with node.app.admission.slot(*flow, lambda: False):
+            order.append(flow)
+            network.sleep(0.1)
+
+    occupy_slots(node, 0.5)
+    for flow in [flood] * 4 + [patient] * 2 + [other] * 2:
+        network.spawn(node, lambda flow=flow: write(flow))
+        network.run(0.001)
+    network.run(1)
+    assert order == [flood, patient, other, flood, patient, other, flood, flood]
 
 
 def test_other_requests_and_peers_do_not_queue(network, trio, node):
