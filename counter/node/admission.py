@@ -46,7 +46,8 @@ LONG_WAIT_S = 1.0
 
 OVERLOADED_DETAIL = "this node is overloaded with large writes; retry, or send fewer at a time"
 
-Flow = tuple[Grant, float]  # a caller and a timeout
+# A caller and a timeout, rounded up because a client may derive it from the time that it has left.
+Flow = tuple[Grant, int]
 
 
 @dataclass(frozen=True, eq=False)
@@ -86,7 +87,7 @@ class AdmissionQueue:
             Rejected: The write has been shed, or this node is stopping. The block has not run.
         """
         max_wait_s = max(timeout_s / 2, MIN_WAIT_S) if timeout_s else math.inf
-        ticket = Ticket(flow=(caller, timeout_s), slot_granted=threading.Event())
+        ticket = Ticket(flow=(caller, math.ceil(timeout_s)), slot_granted=threading.Event())
         self._add(ticket)
         try:
             self._wait(ticket, max_wait_s, has_disconnected)

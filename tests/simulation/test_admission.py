@@ -116,10 +116,10 @@ def test_writes_with_and_without_a_timeout_do_not_starve_each_other(network, nod
     assert set(statuses) == {("", 200), (timed, 200), (timed, 503)}
 
 
-def test_a_flood_with_a_long_timeout_does_not_lock_out_a_shorter_one(network, node):
+def test_a_flood_with_long_timeouts_does_not_lock_out_a_shorter_one(network, node):
     slow_down_writes(node, 0.1)
-    for _ in range(100):
-        send(node, "/increments?acks=1&timeout=60")
+    for number in range(100):
+        send(node, f"/increments?acks=1&timeout=59.{number:02}")
     replies = send(node, "/increments?acks=1&timeout=1")
     network.run(1)
     assert [reply.status for reply in replies] == [200]
