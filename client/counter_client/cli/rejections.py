@@ -28,8 +28,8 @@ ADVICE_BY_PROBLEM = {
 CORRECT_THE_FILE = "correct the file"
 IF_IMPORTED_BEFORE = "if you have imported this file before, import only the rejected rows instead"
 HOW_TO_CORRECT_EVENTS = (
-    "to correct a file that has several rows for a window, use --add with a file of only the "
-    "differences, such as a row with 1 where 10 has become 11"
+    "--set needs one row for each window; to correct an imported file that has several, "
+    "use --add with a file of only the differences, such as a row with 1 to change 10 to 11"
 )
 
 Window = tuple[str, int]  # When a window starts, and how many seconds it lasts.
@@ -90,7 +90,7 @@ def fail_if_a_window_is_partly_rejected(
         warn_of_rejections(rejections, replace=True)
         fail(
             ExitStatus.REFUSED,
-            f"--set would replace the window of {row.name},{row.at or ''} with a part of its rows",
+            f"the window of {row.name},{row.at or ''} would be set without its rejected rows",
             f"{NOTHING_IMPORTED}; {HOW_TO_CORRECT_EVENTS}",
         )
 
