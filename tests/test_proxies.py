@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+from counter_client import Counters
 
 from counter.crdt.table import WriteId
 from tests.helpers import (
@@ -35,6 +36,7 @@ DEPLOY = PROGRAM.parent / "deploy"
 TOKENS = "write owner\ncount - views/@1d\nread - views/"
 OWNER = {"Authorization": "Bearer owner"}
 NAMES = [f"views/{number}@1d" for number in range(20)]
+LARGE_BATCH = {f"counter-{number}": 1 for number in range(100)}
 # These are below the ephemeral range, so that no other socket takes one before its server starts.
 # The order is random because several test processes may be running.
 PORTS = iter(random.sample(range(11_000, 20_000), k=9000))
@@ -182,6 +184,23 @@ def test_views_count_once_although_the_first_node_freezes(proxy, cluster):
     assert count_views(proxy) == len(NAMES)
 
 
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda counters: counters.increment("a", 5, acks=2),
+        lambda counters: counters.increment_many({"a": 5} | LARGE_BATCH),
+        lambda counters: counters.reset("a", 5, acks=2),
+    ],
+    ids=["acks", "large batch", "reset"],
+)
+def test_the_python_client_gets_past_a_frozen_first_node(proxy, cluster, write):
+    """The proxy has to give up on the node before the client gives up on the proxy."""
+    with Counters(proxy.address, token="owner", deadline=DEADLINE_S) as counters:
+        with cluster.freeze(cluster.addresses[0]):
+            write(counters)
+        wait_until(lambda: proxy.get("/count/a?fresh=true", headers=OWNER).json().get("count") == 5)
+
+
 def find_writer(client, path="/increment/probe", **options):
     """Send a write, and return the id of the writer that has counted it."""
     response = client.post(path, headers=OWNER, **options)
@@ -196,10 +215,18 @@ def test_all_writes_reach_the_first_node(proxy, cluster):
         assert writers == {find_writer(first)}
 
 
-@pytest.mark.parametrize("query", ["max=9&acks=3&timeout=2", "%61cks=3&%74imeout=2"])
-def test_waiting_write_is_not_cut_short(proxy, cluster, query):
+@pytest.mark.parametrize(
+    "target",
+    [
+        "/increment?max=9&acks=3&timeout=2",
+        "/increment?%61cks=3&%74imeout=2",
+        "/increment?acks=3&timeout=1.9",
+        "/increment/name&timeout=1&?acks=3&timeout=2",
+    ],
+)
+def test_waiting_write_is_not_cut_short(proxy, cluster, target):
     with cluster.freeze(cluster.addresses[2]):
-        response = proxy.post(f"/increment?{query}", headers=OWNER)
+        response = proxy.post(target, headers=OWNER)
     assert response.status_code == 202
     assert "Idempotent-Replayed" not in response.headers
 
@@ -231,9 +258,8 @@ def test_an_overloaded_node_is_neither_bypassed_nor_skipped(start_proxy, start_n
     first, second = start_node(), start_node()
     wait_until(lambda: first.get("/readyz").ok and second.get("/readyz").ok)
     proxy = start_proxy([first.address, second.address, second.address])
-    batch = {f"counter-{number}": 1 for number in range(100)}
     with occupy_slots(first):
-        response = proxy.post("/increments?acks=1&timeout=1", json=batch)
+        response = proxy.post("/increments?acks=1&timeout=1", json=LARGE_BATCH)
         assert get_problem(response) == (503, "overloaded")
         assert response.headers["Content-Type"] == "application/problem+json"
         assert response.headers["Retry-After"] == "1"
@@ -347,11 +373,18 @@ def test_clients_own_key_keeps_its_ttl(start_faulty_proxy, ttl):
     assert "Idempotency-Time" not in writes[0]
 
 
-@pytest.mark.parametrize("path", ["/increment", "/increment?acks=2"])
+@pytest.mark.parametrize("path", ["/increment", "/increment?acks=2", "/increment?acks=2&timeout=1"])
 def test_503_moves_only_its_own_request_to_the_second_node(start_faulty_proxy, path):
     proxy, _ = start_faulty_proxy(503)
     assert proxy.post(path).headers["Node-Number"] == "1"
     assert proxy.post(path).headers["Node-Number"] == "0"
+
+
+def test_a_strict_write_that_has_timed_out_is_not_repeated(start_faulty_proxy):
+    """A second wait of a second would outlast the Python client's patience."""
+    proxy, writes = start_faulty_proxy(504)
+    assert proxy.post("/increment?strict=true&timeout=1").status_code == 504
+    assert len(writes) == 1
 
 
 @pytest.mark.parametrize("headers", [{}, OWNER])
