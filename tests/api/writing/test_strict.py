@@ -1,14 +1,10 @@
 """?strict=true on real nodes. tests/simulation/test_strict_writes.py covers the failures."""
 
-import ssl
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import pytest
 
-from tests.certificates import make_authority, make_certificate
-from tests.helpers import DEADLINE_S, UNREACHABLE, Client, connect, get_problem, wait_until
+from tests.helpers import DEADLINE_S, UNREACHABLE, Client, get_problem, wait_until
 
 
 def test_racing_callers_at_all_nodes_get_exactly_the_limit(cluster):
@@ -55,37 +51,6 @@ def test_a_standalone_node_without_a_data_file_waits_for_nothing(node):
 
 
 ORDER = b"POST /increment?strict=true HTTP/1.1\r\nHost: localhost\r\n\r\n"
-
-
-@pytest.fixture(params=["http", "https"])
-def node_and_caller(request, start_node, tmp_path):
-    """A node, and a socket that is connected to it."""
-    options = {}
-    if request.param == "https":
-        make_authority(tmp_path)
-        make_certificate(tmp_path, "node")
-        files = {"tls_cert": "node.crt", "tls_key": "node.key", "tls_ca": "ca.crt"}
-        options = {option: str(tmp_path / name) for option, name in files.items()}
-    node = start_node(**options)
-    caller = connect(node)
-    if options:
-        context = ssl.create_default_context(cafile=options["tls_ca"])
-        caller = context.wrap_socket(caller, server_hostname="localhost")
-    with caller:
-        yield node, caller
-
-
-@pytest.fixture
-def stall(monkeypatch):
-    """Make nodes stall just before they apply a write, until `stall.may_end` is set."""
-    stall = SimpleNamespace(has_begun=threading.Event(), may_end=threading.Event())
-
-    def admit_slowly(node, write):
-        stall.has_begun.set()
-        assert stall.may_end.wait(DEADLINE_S)
-
-    monkeypatch.setattr("counter.api.readiness.admit", admit_slowly)
-    return stall
 
 
 def test_a_write_whose_caller_has_disconnected_does_not_count(node_and_caller, stall):
