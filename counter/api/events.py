@@ -46,7 +46,7 @@ def write_events(node: Node, request: Request) -> Response:
     concern = write_concerns.parse(node, request.query)
 
     try:
-        with batches.hold_slot(node, request, concern):
+        with batches.hold_slot(node, request, "/events", concern):
             events = _parse_events(node, request)
             outcomes, write_ids = _apply_events(node, events)
         confirmation = _wait_for_all(node, write_ids, concern)

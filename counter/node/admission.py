@@ -15,8 +15,9 @@ The first two are called *shedding*. A write without a timeout waits for as long
 since that caller may be a script that never retries.
 
 If writes ran in their order of arrival, a flood of patient ones would keep the queue so long that
-every write with a short timeout was shed. So the writes with the same caller and the same timeout
-form a *flow*, and the flows take turns.
+every write with a short timeout was shed. Likewise, a backlog at /events would crowd out the page
+views that buffers send to /increments. So the writes with the same caller, route and timeout form a
+*flow*, and the flows take turns.
 
 Sources: "Addressing Cascading Failures", chapter 22 of Site Reliability Engineering (2016), and
 RFC 970 for fair queuing.
@@ -46,8 +47,9 @@ LONG_WAIT_S = 1.0
 
 OVERLOADED_DETAIL = "this node is overloaded with large writes; retry, or send fewer at a time"
 
-# A caller and a timeout, rounded up because a client may derive it from the time that it has left.
-Flow = tuple[Grant, int]
+# A caller, a route and a timeout. The timeout is rounded up to seconds, because a client may derive
+# it from the time that it has left.
+Flow = tuple[Grant, str, int]
 
 
 @dataclass(frozen=True, eq=False)
@@ -74,12 +76,13 @@ class AdmissionQueue:
 
     @contextlib.contextmanager
     def slot(
-        self, caller: Grant, timeout_s: float, has_disconnected: Callable[[], bool]
+        self, caller: Grant, route: str, timeout_s: float, has_disconnected: Callable[[], bool]
     ) -> Iterator[None]:
         """Wait for a slot, and hold it during a block, which must not wait for a peer or the disk.
 
         Args:
             caller: The caller's permissions. Tokens with equal permissions are one caller.
+            route: "/increments" or "/events".
             timeout_s: The request's ?timeout, or 0 if it has none.
             has_disconnected: Returns whether the caller has closed its connection.
 
@@ -87,7 +90,8 @@ class AdmissionQueue:
             Rejected: The write has been shed, or this node is stopping. The block has not run.
         """
         max_wait_s = max(timeout_s / 2, MIN_WAIT_S) if timeout_s else math.inf
-        ticket = Ticket(flow=(caller, math.ceil(timeout_s)), slot_granted=threading.Event())
+        flow = (caller, route, math.ceil(timeout_s))
+        ticket = Ticket(flow, slot_granted=threading.Event())
         self._add(ticket)
         try:
             self._wait(ticket, max_wait_s, has_disconnected)

@@ -28,7 +28,7 @@ def occupy_slots(node, seconds):
     """Take every slot for a while, as slow writes would."""
 
     def hold():
-        with node.app.admission.slot(Grant(), 0, lambda: False):
+        with node.app.admission.slot(Grant(), "/increments", 0, lambda: False):
             node.network.sleep(seconds)
 
     for _ in range(SLOTS):
@@ -125,10 +125,21 @@ def test_a_flood_with_long_timeouts_does_not_lock_out_a_shorter_one(network, nod
     assert [reply.status for reply in replies] == [200]
 
 
+@pytest.mark.parametrize("flooded, other", [list(BODIES), list(reversed(BODIES))])
+def test_a_flood_on_one_route_does_not_lock_out_the_other(network, node, flooded, other):
+    """For example, consumers drain a backlog of events while buffers send page views."""
+    slow_down_writes(node, 0.1)
+    for _ in range(100):
+        send(node, f"{flooded}?acks=1&timeout=1")
+    replies = send(node, f"{other}?acks=1&timeout=1")
+    network.run(1)
+    assert [reply.status for reply in replies] == [200]
+
+
 def test_callers_and_timeouts_take_turns(network, node):
-    flood = Grant(write=("flood/",)), 10
-    patient = Grant(write=("flood/",)), 0
-    other = Grant(write=("other/",)), 10
+    flood = Grant(write=("flood/",)), "/events", 10
+    patient = Grant(write=("flood/",)), "/events", 0
+    other = Grant(write=("other/",)), "/events", 10
     order = []
 
     def write(flow):
