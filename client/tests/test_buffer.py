@@ -244,6 +244,28 @@ def test_adding_does_not_wait_for_the_nodes(scripted_node, connect):
     assert buffer.close(20)
 
 
+def test_close_logs_what_the_thread_is_still_sending(scripted_node, connect, caplog):
+    """A hook such as Celery's discards the result of close(), and the process then exits."""
+    release = threading.Event()
+    node = scripted_node(release, COUNTED)
+    buffer = connect(node).buffer(interval=0.001)
+    buffer.add("x")
+    wait_until(lambda: node.requests)
+    assert not buffer.close(0.01)
+    assert "which may be lost: {'x': 1}" in caplog.text
+
+    caplog.clear()
+    release.set()
+    assert buffer.close(20)
+    assert not caplog.text
+
+
+def test_close_reports_dropped_increments(counters):
+    buffer = counters.buffer(interval=60)
+    buffer.add("invalid@name")
+    assert not buffer.close(60)
+
+
 def test_zero_sum_creates_no_counter(counters):
     buffer = counters.buffer(interval=60)
     buffer.add("zero")
