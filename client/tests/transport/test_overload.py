@@ -45,6 +45,12 @@ def test_only_large_batches_carry_a_timeout(scripted_node, connect):
     assert queries == ["acks=1&durable=false&timeout=1.0", "", ""]
 
 
+@pytest.mark.parametrize("durable", [0, "", None, "false"])
+def test_a_large_batch_takes_the_same_flags_as_a_small_one(connect, durable):
+    with run_node() as node:  # It has no data file, so it would refuse durable=true.
+        assert connect(node.url).increment_many(BATCH, durable=durable) == BATCH
+
+
 def test_a_real_node_sheds_a_batch_that_then_counts_once(connect):
     with run_node() as node:
         counters = connect(node.url, timeout=1, deadline=1)
