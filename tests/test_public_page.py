@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
+from counter.errors import Reason, Rejected
 from tests.helpers import (
     PROGRAM,
     require_program,
@@ -199,6 +200,27 @@ def test_a_router_that_has_saved_push_state_is_followed(browser, site, visit):
 def test_page_counts_and_shows_its_views_without_a_token(browser, visit):
     for views in "12":
         visit("/")
+        wait_until(lambda views=views: browser.find_element("id", "views").text == views)
+
+
+@pytest.mark.heavy
+def test_page_reopens_a_stream_that_the_browser_has_given_up(browser, site, visit, monkeypatch):
+    """After an error status, such as a proxy's 502 during a restart, a browser does not retry."""
+    refusals = []
+
+    def refuse(*_):
+        refusals.append(Rejected(Reason.CONNECTIONS_FULL, "no streams are left"))
+        raise refusals[-1]
+
+    hurry = "<script>const later = setTimeout; setTimeout = (f, ms) => later(f, ms / 100)</script>"
+    site.pages["/"] = hurry + PAGE.replace("http://localhost:8080", site.node.url)
+    with monkeypatch.context() as patch:
+        patch.setattr("counter.api.long_requests.admit", refuse)
+        visit("/")
+        wait_until(lambda: len(refusals) >= 2)
+
+    for views in "23":
+        site.node.post("/increment/views/@1d")
         wait_until(lambda views=views: browser.find_element("id", "views").text == views)
 
 
