@@ -221,7 +221,7 @@ def test_all_writes_reach_the_first_node(proxy, cluster):
         "/increment?max=9&acks=3&timeout=2",
         "/increment?%61cks=3&%74imeout=2",
         "/increment?acks=3&timeout=1.9",
-        "/increment/name&timeout=1&?acks=3&timeout=2",
+        "/increment/name&timeout=1&?acks=3&timeout=2",  # timeout=1 is part of the name.
     ],
 )
 def test_waiting_write_is_not_cut_short(proxy, cluster, target):

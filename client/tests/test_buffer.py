@@ -260,10 +260,11 @@ def test_close_logs_what_the_thread_is_still_sending(scripted_node, connect, cap
     assert not caplog.text
 
 
-def test_close_reports_dropped_increments(counters):
+def test_close_does_not_report_dropped_increments_as_unsent(counters, caplog):
     buffer = counters.buffer(interval=60)
     buffer.add("invalid@name")
     assert not buffer.close(60)
+    assert "may be lost" not in caplog.text
 
 
 def test_zero_sum_creates_no_counter(counters):

@@ -33,6 +33,7 @@ def format_request(request, headers):
 
 
 def stock_up(node, stall):
+    """Set the counter to 5 without stalling, and make the next write stall."""
     stall.may_end.set()
     node.post("/increment/stock?amount=5")
     stall.may_end.clear()
@@ -55,7 +56,7 @@ def test_an_old_reset_is_dropped_if_its_caller_has_gone(node_and_caller, stall, 
     abandon(node, caller, stall, format_request(reset, key_headers(age_s=1.6)))
     assert node.count("stock") == 5
     assert "dropped a write whose caller has gone" in caplog.text
-    assert "stock" not in caplog.text
+    assert "stock" not in caplog.text, "a name in the log would outlast the counter's deletion"
 
 
 @pytest.mark.parametrize("case", ["recent", "no time", "no key"])
