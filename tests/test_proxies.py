@@ -373,6 +373,17 @@ def test_clients_own_key_keeps_its_ttl(start_faulty_proxy, ttl):
     assert "Idempotency-Time" not in writes[0]
 
 
+@pytest.mark.parametrize("recipe", ["nginx.conf"])
+def test_a_write_that_nginx_may_abandon_always_has_a_time(start_faulty_proxy):
+    """Without Idempotency-Time, a node that wakes up would apply the abandoned reset."""
+    proxy, writes = start_faulty_proxy(200)
+    started_at = time.time()
+    for headers in {"Idempotency-Key": "a"}, {"Idempotency-Key": "b", "Idempotency-Time": "17"}:
+        assert proxy.post("/reset?acks=2&timeout=1", headers=headers).ok
+    assert started_at - 1 <= float(writes[0]["Idempotency-Time"]) <= time.time()
+    assert writes[1]["Idempotency-Time"] == "17"
+
+
 @pytest.mark.parametrize("path", ["/increment", "/increment?acks=2", "/increment?acks=2&timeout=1"])
 def test_503_moves_only_its_own_request_to_the_second_node(start_faulty_proxy, path):
     proxy, _ = start_faulty_proxy(503)
