@@ -129,13 +129,18 @@ def test_sighup_loads_a_new_certificate(start_process, tls_options, folder):
                 (attributes,) = tls_client.getpeercert()["subject"]
         return dict(attributes)["commonName"]
 
+    def read_peers():
+        return process.client.get("/peers", verify=tls_options["tls_ca"]).text
+
     shutil.copy(folder / "new.crt", tls_options["tls_cert"])
     process.send_signal(signal.SIGHUP)
     process.read_log_until("cannot reload")
     assert read_common_name() == "node"
+    wait_until(lambda: "could not reload --tls-cert" in read_peers())
     shutil.copy(folder / "new.key", tls_options["tls_key"])
     process.send_signal(signal.SIGHUP)
     wait_until(lambda: read_common_name() == "new")
+    wait_until(lambda: "could not reload" not in read_peers())
 
 
 def test_check_accepts_an_expired_certificate(start_node, folder, capsys):
