@@ -15,16 +15,18 @@ MALFORMED_ROW = (
     "expected NAME,COUNT, or NAME,START,COUNT for a name such as a@1d; "
     "a header must be name,start,count or name,count"
 )
+OTHER_SEPARATORS = {"\t": "tabs", ";": "semicolons"}
 
 Record = tuple[str, str | None, int]  # The name, start and count in one line of the file.
 
 CALENDAR_UNITS = ("d", "w", "mo")  # The windows of these counters start at midnight.
-# Matches a date, or a timestamp at the start of a day, such as 2026-11-01T00:00:00-04:00.
+# Matches a date, or a timestamp at the start of a day, such as 2026-11-01T00:00:00-04:00. Midnight
+# may have any spelling that the nodes accept, such as 2026-11-01 00:00:00+00:00 from pandas.
 START_OF_DAY = re.compile(
     r"""
     (?P<date> [0-9]{4}-[0-9]{2}-[0-9]{2} )
-    (?: T00:00:00Z
-      | T0[01]:00:00[-+][0-9]{2}:[0-9]{2}  # In zones such as Cairo, summer time skips midnight.
+    (?: [Tt ] 00:00:00 (?: \.0+ )? (?: [Zz] | [-+ ][0-9]{2}:[0-9]{2} )
+      | T01:00:00[-+][0-9]{2}:[0-9]{2}  # In zones such as Cairo, summer time skips midnight.
     )?
     """,
     re.VERBOSE,
@@ -34,21 +36,38 @@ START_OF_DAY = re.compile(
 def read_records(file: TextIO, *, replace: bool) -> list[Record]:
     """Parse CSV, or exit if it is malformed. `replace` is the option --set."""
     records = []
+    last_line = ""
+
+    def remember(line: str) -> str:
+        nonlocal last_line
+        last_line = line
+        return line
+
     try:
         with read_with_progress(file, file, "Reading") as lines:
-            reader = csv.reader(warn_if_truncated(lines, replace=replace), strict=True)
+            checked_lines = warn_if_truncated(lines, replace=replace)
+            reader = csv.reader(map(remember, checked_lines), strict=True)
             for cells in reader:
                 if cells and not is_header(cells):
                     records.append(parse_record(cells))
     except UnicodeError:
         fail(ExitStatus.REFUSED, "the file must be CSV in UTF-8", NOTHING_IMPORTED)
     except (ValueError, csv.Error) as error:
-        fail(ExitStatus.REFUSED, f"line {reader.line_num}: {error}", NOTHING_IMPORTED)
+        problem = f"line {reader.line_num}: {error}{advise_on_separator(last_line)}"
+        fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
 
     # A successful export has at least a header, so an empty file suggests that the export failed.
     if reader.line_num == 0:
         fail(ExitStatus.REFUSED, "the file is empty", NOTHING_IMPORTED)
     return records
+
+
+def advise_on_separator(line: str) -> str:
+    """Return advice to append to the error if a malformed line has another separator, or ""."""
+    for separator, name in OTHER_SEPARATORS.items():
+        if separator in line and "," not in line:
+            return f"; separate the columns with commas, not {name}"
+    return ""
 
 
 def warn_if_truncated(lines: Iterable[str], *, replace: bool) -> Iterator[str]:
