@@ -109,27 +109,46 @@ def find_partly_rejected_window(
             windows_by_time[suffix, row.at] = window["start"], window["seconds"]
         return name, windows_by_time[suffix, row.at]
 
-    # Find the windows that the accepted rows would set, and look for a rejected row in one of them.
-    # Locating a row may take a request, so only counters with both kinds of row are examined.
-    suspects = [
-        row
-        for row, reason in rejections
-        if has_summed_windows(row) and reason.type != WINDOW_EXPIRED
-    ]
-    suspect_names = {strip_window(row.name) for row in suspects}
-    rejected = {row for row, _reason in rejections}
-    accepted = [row for row in rows if row not in rejected and has_summed_windows(row)]
-    windows_to_set = {locate(row) for row in accepted if strip_window(row.name) in suspect_names}
-    names_to_set = {name for name, _window in windows_to_set}
-
+    suspects, accepted = select_mixed_counters(rows, rejections)
+    windows_to_set = {locate(row) for row in accepted}
     for row in suspects:
         try:
-            if strip_window(row.name) in names_to_set and locate(row) in windows_to_set:
+            if locate(row) in windows_to_set:
                 return row
         except Refused as error:
             if error.status != HTTPStatus.BAD_REQUEST:  # A row with a bad time has no window.
                 raise
     return None
+
+
+def may_share_windows(rows: Iterable[AnyRow], rejections: list[Rejection]) -> bool:
+    """Return whether only a node can tell if a rejected row is in the window of an accepted one."""
+    suspects, _accepted = select_mixed_counters(rows, rejections)
+    return bool(suspects)
+
+
+def select_mixed_counters(
+    rows: Iterable[AnyRow], rejections: list[Rejection]
+) -> tuple[list[AnyRow], list[AnyRow]]:
+    """Return the rejected and the accepted rows of the counters that have both kinds.
+
+    Only these rows can share a window with a row of the other kind. A row whose window has expired
+    is left out, since no row of that window is accepted.
+    """
+    suspects = [
+        row
+        for row, reason in rejections
+        if has_summed_windows(row) and reason.type != WINDOW_EXPIRED
+    ]
+    rejected = {row for row, _reason in rejections}
+    accepted = [row for row in rows if row not in rejected and has_summed_windows(row)]
+
+    names = {strip_window(row.name) for row in suspects}
+    names &= {strip_window(row.name) for row in accepted}
+    return (
+        [row for row in suspects if strip_window(row.name) in names],
+        [row for row in accepted if strip_window(row.name) in names],
+    )
 
 
 def has_summed_windows(row: AnyRow) -> bool:

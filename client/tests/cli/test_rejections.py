@@ -5,7 +5,7 @@ from counter_client import Counters
 from counter_client.testing import run_node
 from log_lines import day
 
-from tests.helpers import wait_until
+from tests.helpers import Client, wait_until
 
 SET_AND_SKIP = ["--set", "--skip-rejected"]
 
@@ -60,6 +60,21 @@ def test_a_shared_window_is_found_across_batches_before_any_write(run, load, ski
 def test_a_row_of_another_window_may_be_skipped(run, load, skipped):
     assert load(f"a@1d,{day(2)},5", skipped, options=SET_AND_SKIP).status == 0
     assert run("get", "a@1d", "--last", 7).stdout == "5\n"
+
+
+def test_set_refuses_a_file_of_events_without_a_request_for_each_row(load, counter_node):
+    lines = [f"a@1d,{day(2)},1", f"a@1d,{day(3)}T10:00:00Z,1"]
+    status, _, errors = load(*lines, options=["--set"])
+    assert (status, "--skip-rejected" in errors) == (1, False)
+    with Client(counter_node.removeprefix("http://")) as node:
+        assert 'route="/count[/NAME]"' not in node.get("/metrics").text
+        load(*lines, options=SET_AND_SKIP)
+        assert 'route="/count[/NAME]"' in node.get("/metrics").text
+
+
+@pytest.mark.parametrize("rejected", ["a@1d,2001-01-01,1", f"b@1d,{day(2)}T10:00:00Z,1"])
+def test_set_offers_to_skip_rows_that_cannot_share_a_window(load, rejected):
+    assert "--skip-rejected" in load(f"a@1d,{day(2)},5", rejected, options=["--set"]).stderr
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,8 @@ import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from counter_client import Counters, MayHaveCounted, Row
+from counter_client import Counters, MayHaveCounted, Row, Unreachable
+from counter_client.cli.csv_rows import convert_midnights_to_dates
 from counter_client.cli.transfer import send_batch
 from counter_client.testing import run_node
 from scripted_node import COUNTED, CUT, OVERLOADED, response
@@ -87,6 +88,64 @@ def test_set_loads_a_file_again(run, load):
     assert "use --set" in repeated.stderr
     load("reloaded,5", options=["--set"])
     assert run("get", "reloaded").stdout == "5\n"
+
+
+def test_import_fails_if_the_nodes_ignore_it_after_a_deletion(run, load):
+    load("gone/a,5", "gone/b,7")
+    run("delete", "--prefix", "gone/", "--yes")
+    status, output, errors = load("gone/a,5", "gone/b,7")
+    assert (status, output) == (1, "")
+    assert "nothing was imported" in errors
+    assert "use --set" in errors
+
+
+def test_a_deleted_file_of_events_can_be_loaded_again_as_advised(run, load):
+    lines = [f"anew/a@1d,{day(2)}T{hour}:00:00Z,1" for hour in (10, 11)]
+    load(*lines)
+    run("delete", "anew/a@1d")
+    assert "a row with a new name and a count of 0" in load(*lines).stderr
+    assert load(*lines, "anew/again,0").status == 0
+    assert run("ls", "anew/", "--last", 7).stdout == "anew/a@1d\t2\n"
+
+
+@pytest.mark.parametrize("first_batch, status", [(0, 1), (1, 75)])
+def test_an_ignored_batch_tells_whether_others_were_written(
+    run, load, monkeypatch, first_batch, status
+):
+    lines = [f"late{status}/{number},{first_batch}" for number in range(1000)]
+    lines.append(f"late{status}/last,1")
+    write_rows = Counters.write_rows
+
+    def omit_the_first_batch(counters, rows, **options):
+        """Leave no key for that batch, as if its key were the first to expire."""
+        return write_rows(counters, rows, **options | ({"dry_run": True} if rows[1:] else {}))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Counters, "write_rows", omit_the_first_batch)
+        load(*lines)
+    run("delete", f"late{status}/last")
+    assert load(*lines).status == status
+
+
+def test_a_first_import_succeeds_although_its_batch_is_sent_twice(run, load, monkeypatch):
+    """Neither a zero nor a skipped row creates a counter, and the first node may be gone."""
+    write_rows = Counters.write_rows
+    counts = Counters.counts
+
+    def fail_if_fresh(counters, prefix, *, fresh):
+        if fresh:
+            raise Unreachable("a peer is down")
+        return counts(counters, prefix)
+
+    def send_twice(counters, rows, **options):
+        monkeypatch.setattr(Counters, "counts", fail_if_fresh)
+        write_rows(counters, rows, **options)
+        return write_rows(counters, rows, **options)
+
+    monkeypatch.setattr(Counters, "write_rows", send_twice)
+    lines = [f"twice/a@24h,{day(0)},5", "twice/zero,0", "twice/old@1d,2001-01-01,1"]
+    assert load(*lines, options=["--skip-rejected"]).status == 0
+    assert run("get", "twice/a@1d").stdout == "5\n"
 
 
 def test_token_can_import_under_its_prefix(run, load, tmp_path, monkeypatch):
@@ -238,6 +297,19 @@ def test_malformed_line_stops_the_import(run, load, line):
     assert run("get", "ok").stdout == "0\n"
 
 
+@pytest.mark.parametrize(
+    "line, separator",
+    [("name;count", "semicolons"), ('"a";"1"', "semicolons"), ("a@1d\t2026-11-03\t1", "tabs")],
+)
+def test_a_wrong_separator_is_named(load, line, separator):
+    status, _, errors = load(line)
+    assert (status, f"with commas, not {separator}" in errors) == (1, True)
+
+
+def test_a_semicolon_in_a_name_is_no_separator(load):
+    assert "semicolons" not in load("a;b,x").stderr
+
+
 def test_import_reports_every_row_that_a_node_would_reject(run, load):
     invalid = [",1", "a/../b,3", "g@1d,2026-11,1", "h@1d,2999-01-01,1", "i@1d,2026-11-03 10:00,1"]
     invalid += ["k@12mo,2026,1", "l@1d,20261103,1", "m@1mo,202610,1", f"j@1d:400,{day(0)},1"]
@@ -272,6 +344,22 @@ def test_export_keeps_its_dates_in_another_time_zone(run, load, option):
             f"hourly@1h,{day(3)}T17:00:00-07:00,3",
             f"monthly@1mo,{month}T00:00:00-07:00,4",
         ]
+
+
+@pytest.mark.parametrize(
+    "midnight",
+    [" 00:00:00+02:00", "t00:00:00+02:00", "T00:00:00.000+02:00", "T00:00:00 02:00", "T00:00:00z"],
+)
+def test_every_spelling_of_midnight_keeps_its_date(run, load, midnight):
+    with run_node("--time-zone", "America/Phoenix") as url:
+        assert load(f"daily@1d,{day(2)}{midnight},5", options=["--servers", url]).status == 0
+        assert run("get", "daily@1d", "--at", day(2), "--servers", url).stdout == "5\n"
+
+
+@pytest.mark.parametrize("time", ["T00:00:00.001Z", " 01:00:00+03:00", "T01:00:00Z", " 00:00:00"])
+def test_other_times_are_not_taken_for_midnight(time):
+    records = [("a@1d", "2026-03-04 00:00:00+00:00", 1), ("a@1d", f"2026-03-05{time}", 1)]
+    assert convert_midnights_to_dates(records) == records
 
 
 def test_row_with_a_unix_time_does_not_move_the_dates_of_an_export(run, load):
