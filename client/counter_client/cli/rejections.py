@@ -122,7 +122,7 @@ def find_partly_rejected_window(
 
 
 def may_share_windows(rows: Iterable[AnyRow], rejections: list[Rejection]) -> bool:
-    """Return whether only a node can tell if a rejected row is in the window of an accepted one."""
+    """Return whether any counter has both rejected and accepted rows. This makes no request."""
     suspects, _accepted = select_mixed_counters(rows, rejections)
     return bool(suspects)
 

@@ -108,17 +108,19 @@ def test_a_deleted_file_of_events_can_be_loaded_again_as_advised(run, load):
     assert run("ls", "anew/", "--last", 7).stdout == "anew/a@1d\t2\n"
 
 
-@pytest.mark.parametrize("first_batch, status", [(0, 1), (1, 75)])
+@pytest.mark.parametrize("count_in_first_batch, status", [(0, 1), (1, 75)])
 def test_an_ignored_batch_tells_whether_others_were_written(
-    run, load, monkeypatch, first_batch, status
+    run, load, monkeypatch, count_in_first_batch, status
 ):
-    lines = [f"late{status}/{number},{first_batch}" for number in range(1000)]
+    lines = [f"late{status}/{number},{count_in_first_batch}" for number in range(1000)]
     lines.append(f"late{status}/last,1")
     write_rows = Counters.write_rows
 
     def omit_the_first_batch(counters, rows, **options):
         """Leave no key for that batch, as if its key were the first to expire."""
-        return write_rows(counters, rows, **options | ({"dry_run": True} if rows[1:] else {}))
+        if len(rows) == 1000:
+            options["dry_run"] = True
+        return write_rows(counters, rows, **options)
 
     with monkeypatch.context() as patch:
         patch.setattr(Counters, "write_rows", omit_the_first_batch)
