@@ -34,7 +34,7 @@ def reload_files(node: Node, load_certificate: Callable[[], None]) -> None:
         except ConfigError as error:
             if any(_is_pipe(path) for path in paths if path):
                 # A pipe, as from --secret-file <(...), is empty after its first read.
-                log.info("keeping what was read from a pipe: option=%s reason=%s", option, error)
+                log.warning("cannot reload from a pipe: %s; to change it, restart the node", error)
             else:
                 log.warning("cannot reload: %s; correct that, and send SIGHUP again", error)
                 failed.append(option)
