@@ -6,7 +6,7 @@ already have (`stored`), chooses which days to write, and sets the counters of t
 It never merges the two sources within a day. The stored counts may come from count_views.js, which
 counts views live in the browser, and may have recorded the same view under another name, such as
 views/?p=12 instead of views/. Merging would count that view twice. So a day that already has counts
-is skipped or, with --replace, overwritten as a whole. The exception is a day that an interrupted
+is skipped or, with --replace, overwritten as a whole. The exception is a day that an earlier
 import left unfinished, which a rerun completes.
 """
 
@@ -20,7 +20,8 @@ import click
 
 from ...client import Counters
 from ...values import AnyRow, Row, batches
-from ..base import Command, main
+from ..base import main
+from ..bulk import BulkClient, BulkCommand, fail_if_writes_were_lost
 from ..output import (
     NOTHING_IMPORTED,
     ExitStatus,
@@ -52,7 +53,7 @@ OPTIONAL_KINDS = {
 HOW_TO_REPLACE = "an import never adds to a day; to replace one, give all its logs, with --replace"
 
 
-@main.command("import-log", cls=Command)
+@main.command("import-log", cls=BulkCommand)
 @click.argument("logs", nargs=-1, type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--site", multiple=True, metavar="HOST,...", help="Your site's host names.")
 @click.option("--data-site", default="", metavar="NAME", help="The script tag's data-site, if any.")
@@ -63,7 +64,7 @@ HOW_TO_REPLACE = "an import never adds to a day; to replace one, give all its lo
 @click.option("--dry-run", is_flag=True, help="Only show what would be imported.")
 def import_log(
     *,
-    counters: Counters,
+    counters: BulkClient,
     logs: tuple[str, ...],
     site: tuple[str, ...],
     data_site: str,
@@ -100,6 +101,7 @@ def import_log(
         click.echo(f"days to import: {len(days):,}\n{skipped}")
     else:
         write_days(counters, days, tally.days, stored)
+        fail_if_writes_were_lost(counters, "run the command again")
         print_write_result(f"days imported: {len(days):,}\n{skipped}")
 
 
@@ -188,16 +190,16 @@ def choose_new_days(tally: LogTally, stored: DailyCounts) -> list[date]:
 
 
 def is_partly_imported(day: date, logged: Counter[str], stored: Counter[str]) -> bool:
-    """Return whether an import of this day was interrupted between two batches, as by Ctrl-C.
+    """Return whether the stored counts are exactly some of this day's batches, but not all.
 
-    The same logs produce the same batches, so the stored counts then equal the first few batches.
+    The same logs produce the same batches, and a batch is stored completely or not at all. Ctrl-C
+    leaves out the last batches of an import, and a node's crash can lose any of the others.
     """
     written: Counter[str] = Counter()
     for batch in plan_batches(day, logged, stored=Counter()):
-        if written == stored:
-            return True
-        written.update({row.name: row.amount for row in batch})
-    return False
+        if batch[0].name in stored:
+            written.update({row.name: row.amount for row in batch})
+    return stored == written and stored != logged
 
 
 def choose_days_to_replace(
