@@ -384,6 +384,20 @@ def test_a_write_that_nginx_may_abandon_always_has_a_time(start_faulty_proxy):
     assert writes[1]["Idempotency-Time"] == "17"
 
 
+@pytest.mark.parametrize("recipe", ["nginx.conf"])
+def test_inside_the_nginx_of_a_site_only_the_site_is_logged(start_proxy, node, tmp_path):
+    _, _, http_block = (DEPLOY / "nginx.conf").read_text().partition("\nhttp {")
+    site = f"127.0.0.1:{find_free_port()}"
+    log = tmp_path / "site.log"
+    site_config = f"access_log {log}; server {{ listen {site}; return 200; }}"
+    proxy = start_proxy([node.address], f"events {{}} http {{ {site_config} {http_block}")
+    assert proxy.post("/increment").ok
+    with Client(site) as visitor:
+        assert visitor.get("/page").ok
+    wait_until(lambda: "/page" in log.read_text())
+    assert "/increment" not in log.read_text()
+
+
 @pytest.mark.parametrize("path", ["/increment", "/increment?acks=2", "/increment?acks=2&timeout=1"])
 def test_503_moves_only_its_own_request_to_the_second_node(start_faulty_proxy, path):
     proxy, _ = start_faulty_proxy(503)
