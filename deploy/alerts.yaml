@@ -58,11 +58,13 @@ groups:
             Requests are failing because {{ $labels.address }} is dead.
             Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
 
-      # The number falls whenever the peer confirms anything.
+      # The number falls whenever the peer confirms anything. The last condition leaves out
+      # a peer that has left, whose last samples stay in the range for five minutes.
       - alert: CounterIncrementsUnconfirmed
         expr: >
           min_over_time(counter_peer_unconfirmed_increments[5m]) > 0
           and resets(counter_peer_unconfirmed_increments[5m]) == 0
+          and counter_peer_unconfirmed_increments
         for: 5m
         labels: {severity: warning}
         annotations:
