@@ -252,7 +252,7 @@ def test_close_logs_what_the_thread_is_still_sending(scripted_node, connect, cap
     buffer.add("x")
     wait_until(lambda: node.requests)
     assert not buffer.close(0.01)
-    assert "which may be lost: {'x': 1}" in caplog.text
+    assert caplog.messages == ["unacknowledged increments may be lost: {'x': 1}"]
 
     caplog.clear()
     release.set()
