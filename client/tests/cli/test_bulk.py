@@ -157,7 +157,7 @@ def test_a_check_that_fails_for_another_reason_gives_that_reason(run, scripted_n
     node = scripted_node(listing, COUNTED, by_another_writer, response(404))
     status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", node)
     assert status == 75
-    assert "a reason" in errors and "run the command again" in errors
+    assert "checking them failed: a reason" in errors and "run the command again" in errors
 
 
 def test_writes_under_one_writer_id_are_not_checked(run, scripted_node):

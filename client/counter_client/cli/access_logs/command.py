@@ -193,11 +193,11 @@ def is_partly_imported(day: date, logged: Counter[str], stored: Counter[str]) ->
     """Return whether the stored counts are exactly some of this day's batches, but not all.
 
     The same logs produce the same batches, and a batch is stored completely or not at all. Ctrl-C
-    leaves out the last batches of an import, and a node's crash can lose any of the others.
+    leaves out the last batches of an import, and a node's crash can lose any of them.
     """
     written: Counter[str] = Counter()
     for batch in plan_batches(day, logged, stored=Counter()):
-        if batch[0].name in stored:
+        if batch[0].name in stored:  # The first row stands for its batch.
             written.update({row.name: row.amount for row in batch})
     return stored == written and stored != logged
 
