@@ -55,7 +55,8 @@ def fail_if_writes_were_lost(counters: BulkClient, remedy: str) -> None:
     advice = f"to make sure that nothing is missing, {remedy}"
     with advise_retry(advice), show_progress("Checking the writes"):
         try:
-            counters.count(counters.written_name, after=",".join(counters.last_ids.values()))
+            # count() would put the name in the path, where some proxies refuse an encoded slash.
+            counters.count_many([counters.written_name], after=",".join(counters.last_ids.values()))
         except CounterError as error:
             if error.type == "/problems/token-missing":  # Anonymous callers may not use `after`.
                 warn(f"cannot check the writes without a token; if a node has crashed, {remedy}")

@@ -158,6 +158,7 @@ def test_a_check_that_fails_for_another_reason_gives_that_reason(run, scripted_n
     status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", node)
     assert status == 75
     assert "checking them failed: a reason" in errors and "run the command again" in errors
+    assert node.requests[-1].line.startswith("GET /counts?name=b&after=")
 
 
 def test_writes_under_one_writer_id_are_not_checked(run, scripted_node):
