@@ -58,13 +58,14 @@ groups:
             Requests are failing because {{ $labels.address }} is dead.
             Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
 
-      # The number falls whenever the peer confirms anything. The last condition leaves out
-      # a peer that has left, whose last samples stay in the range for five minutes.
+      # The number falls whenever the peer confirms anything. The last samples of a retired peer
+      # stay in the range, so the series must still exist, unless a scrape has just failed.
       - alert: CounterIncrementsUnconfirmed
         expr: >
           min_over_time(counter_peer_unconfirmed_increments[5m]) > 0
           and resets(counter_peer_unconfirmed_increments[5m]) == 0
-          and counter_peer_unconfirmed_increments
+          and (counter_peer_unconfirmed_increments
+          or last_over_time(counter_peer_unconfirmed_increments[2m]) and on (job, instance) up == 0)
         for: 5m
         labels: {severity: warning}
         annotations:
