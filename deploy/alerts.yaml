@@ -58,14 +58,14 @@ groups:
             Requests are failing because {{ $labels.address }} is dead.
             Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
 
-      # The number falls whenever the peer confirms anything. The last samples of a retired peer
-      # stay in the range, so the series must still exist, unless a scrape has just failed.
+      # The number falls whenever the peer confirms anything. A retired peer's samples stay in
+      # the range, so also require a current sample, or a recent one if the scrape has failed.
       - alert: CounterIncrementsUnconfirmed
         expr: >
           min_over_time(counter_peer_unconfirmed_increments[5m]) > 0
           and resets(counter_peer_unconfirmed_increments[5m]) == 0
           and (counter_peer_unconfirmed_increments
-          or last_over_time(counter_peer_unconfirmed_increments[2m]) and on (job, instance) up == 0)
+          or (last_over_time(counter_peer_unconfirmed_increments[2m]) and on (job, instance) up == 0))
         for: 5m
         labels: {severity: warning}
         annotations:

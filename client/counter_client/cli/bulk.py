@@ -4,8 +4,8 @@ A node responds before it has replicated or saved a write, so a crash can lose i
 The client then goes on at another node, or at the restarted one, and no request fails.
 
 But a write's id consists of a *writer id* and a sequence number, and no node continues the writer
-id of a crashed node. So a command whose writes have several writer ids ends with a read that waits
-for the last write of each. A node that has such a write also has that writer's earlier ones.
+id of a crashed node. So a crash shows as a change of writer id. After such a change, the command
+ends with a read that waits for each writer's last write, which never arrives before earlier ones.
 
 The command does not repeat lost writes by itself, because that could erase newer counts.
 """
@@ -63,5 +63,5 @@ def fail_if_writes_were_lost(counters: BulkClient, remedy: str) -> None:
                 return
             problem = f"all writes were accepted, but checking them failed: {error}"
             if error.type == "/problems/not-arrived":
-                problem = "a node has failed, and may have lost some of the writes"
+                problem = "some writes cannot be found; a node may have crashed and lost them"
             fail(ExitStatus.MAY_HAVE_COUNTED, problem, advice)

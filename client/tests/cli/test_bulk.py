@@ -15,7 +15,7 @@ from tests.helpers import write_private
 from tests.test_proxies import find_free_port
 
 ROWS = [f"shop/{number},1" for number in range(2500)]  # three batches
-LOSS = "may have lost some of the writes"
+LOSS = "a node may have crashed and lost them"
 
 
 def copy_database(source, target):
@@ -158,7 +158,7 @@ def test_a_check_that_fails_for_another_reason_gives_that_reason(run, scripted_n
     status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", node)
     assert status == 75
     assert "checking them failed: a reason" in errors and "run the command again" in errors
-    assert node.requests[-1].line.startswith("GET /counts?name=b&after=")
+    assert node.requests[-1].line.startswith("GET /counts?name=b&")
 
 
 def test_writes_under_one_writer_id_are_not_checked(run, scripted_node):

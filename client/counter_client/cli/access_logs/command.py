@@ -190,7 +190,7 @@ def choose_new_days(tally: LogTally, stored: DailyCounts) -> list[date]:
 
 
 def is_partly_imported(day: date, logged: Counter[str], stored: Counter[str]) -> bool:
-    """Return whether the stored counts are exactly some of this day's batches, but not all.
+    """Return whether the stored counts consist of whole batches of this day, with some missing.
 
     The same logs produce the same batches, and a batch is stored completely or not at all. Ctrl-C
     leaves out the last batches of an import, and a node's crash can lose any of them.
