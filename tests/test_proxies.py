@@ -1,4 +1,4 @@
-"""deploy/nginx.conf and deploy/Caddyfile, run by the real programs."""
+"""deploy/nginx.conf and deploy/Caddyfile, run by the real programs, and Apache as it comes."""
 
 import contextlib
 import http.client
@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from counter_client import Counters
+from counter_client import Counters, Refused
 
 from counter.crdt.table import WriteId
 from tests.helpers import (
@@ -40,6 +40,33 @@ LARGE_BATCH = {f"counter-{number}": 1 for number in range(100)}
 # These are below the ephemeral range, so that no other socket takes one before its server starts.
 # The order is random because several test processes may be running.
 PORTS = iter(random.sample(range(11_000, 20_000), k=9000))
+
+APACHE_MODULES = ["mpm_event", "authz_core", "proxy", "proxy_http"]
+APACHE_CONFIG = """
+Listen 127.0.0.1:8000
+ProxyPass / http://127.0.0.1:8080/
+"""
+# Each of these has a slash, and something else that a proxy might decode or take for syntax.
+AWKWARD_NAMES = [
+    "views/@1d",
+    "views/blog/über uns@1d",
+    "a/100%",
+    "a/b%2Fc",
+    "a/b%252Fc",
+    "a/%2E%2E/b",
+    "a/ann%40example.org",
+    "a/b?c=1&d=2",
+    "a/b#c",
+    "a/b+c",
+    "a/b;c=1/d",
+    "a/..;/b",
+    "a/b\\..\\c",
+    "a/.../b.",
+    "a/ /b ",
+    "a/{env.HOME}$uri",
+]
+NAMES_WITH_EMPTY_SEGMENTS = ["a//b", "/a/b", "a/b/", "/"]
+NAMES_WITH_DOT_SEGMENTS = ["a/../b", "a/./b", "./a", "a/b/..", "../increment/b"]
 
 
 def find_free_port():
@@ -67,9 +94,24 @@ def prepare_caddy(config, folder):
     return ["caddy", "run", "--adapter", "caddyfile", "--config", folder / "config"]
 
 
+def prepare_apache(config, folder):
+    lines = ["ServerName localhost", "PidFile pid", "ErrorLog errors", "User nobody", config]
+    modules = [f"LoadModule {m}_module /usr/lib/apache2/modules/mod_{m}.so" for m in APACHE_MODULES]
+    (folder / "config").write_text("\n".join(modules + lines))
+    # Apache stops by signalling its whole process group, so it needs a group of its own.
+    return ["apache2", "-d", folder, "-f", "config", "-D", "NO_DETACH"]
+
+
+PREPARE = {"nginx.conf": prepare_nginx, "Caddyfile": prepare_caddy, "Apache": prepare_apache}
+
+
 @pytest.fixture(params=["nginx.conf", "Caddyfile"])
 def recipe(request):
     return request.param
+
+
+def read_recipe(recipe):
+    return APACHE_CONFIG if recipe == "Apache" else (DEPLOY / recipe).read_text()
 
 
 @pytest.fixture
@@ -79,11 +121,10 @@ def start_proxy(recipe, tmp_path):
 
         def start(addresses, config=None):
             port = find_free_port()
-            config = (config or (DEPLOY / recipe).read_text()).replace("8000", str(port))
+            config = (config or read_recipe(recipe)).replace("8000", str(port))
             for placeholder, address in enumerate(addresses, start=8080):
                 config = config.replace(f"127.0.0.1:{placeholder}", address)
-            prepare = prepare_nginx if recipe == "nginx.conf" else prepare_caddy
-            command = prepare(config, tmp_path)
+            command = PREPARE[recipe](config, tmp_path)
             require_program(command[0])
             environment = os.environ | {"HOME": str(tmp_path)}  # where Caddy saves its state
             process = stack.enter_context(subprocess.Popen(command, env=environment))
@@ -242,6 +283,37 @@ def test_waiting_write_is_not_cut_short(proxy, cluster, target):
 )
 def test_names_arrive_unchanged(proxy, path, name):
     assert proxy.post(path, headers=OWNER).json()["name"] == name
+
+
+def list_counters(node):
+    return node.get("/counts").json()["counts"]
+
+
+@pytest.mark.parametrize("recipe", PREPARE)
+def test_the_python_client_reaches_counters_with_slashes(start_proxy, node):
+    proxy = start_proxy([node.address] * 3)
+    with Counters(proxy.address) as counters:
+        for name in AWKWARD_NAMES:
+            counters.reset(name, 5)
+            counters.increment(name)
+            assert counters.count(name) == 6
+        assert list_counters(node) == dict.fromkeys(AWKWARD_NAMES, 6)
+
+        for name in AWKWARD_NAMES:
+            counters.delete(name)
+        assert list_counters(node) == {}
+
+
+@pytest.mark.parametrize("recipe", PREPARE)
+def test_a_name_that_a_proxy_would_normalize_never_counts_as_another(start_proxy, node, recipe):
+    proxy = start_proxy([node.address] * 3)
+    with Counters(proxy.address) as counters:
+        for name in NAMES_WITH_EMPTY_SEGMENTS + NAMES_WITH_DOT_SEGMENTS:
+            with contextlib.suppress(Refused):
+                counters.increment(name)
+    # No valid name has a dot segment, and Apache refuses the encoded slashes of the other names.
+    counted = [] if recipe == "Apache" else NAMES_WITH_EMPTY_SEGMENTS
+    assert list_counters(node) == dict.fromkeys(counted, 1)
 
 
 def test_batches_are_counted(proxy):

@@ -17,6 +17,9 @@ HASH_DIGITS = 32
 NEEDS_ESCAPING = re.compile(r"[%@\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 ESCAPED_DOT_SEGMENTS = {".": "%2E", "..": "%2E%2E"}
 
+# Proxies normalize these segments out of a URL's path, which turns a//b into a/b and a/../b into b.
+UNSTABLE_SEGMENTS = {"", ".", ".."}
+
 # In CSV, a node puts an apostrophe before anything that a spreadsheet would run as a formula.
 FORMULA_ESCAPE = re.compile(
     r"""
@@ -49,6 +52,17 @@ def escape_name(text: str) -> str:
 def escape_segment(text: str) -> str:
     """Escape any text so that it forms a single segment of a counter name: "a%2Fb" for "a/b"."""
     return escape_name(text).replace("/", "%2F")
+
+
+def to_url_path(name: str) -> str:
+    """Percent-encode a counter name for the path of a URL: "views/caf%C3%A9" for "views/café".
+
+    Slashes stay plain, because Apache by default answers an encoded slash with 404. They are
+    encoded only if a proxy could otherwise turn the name into that of another counter.
+    """
+    is_stable = UNSTABLE_SEGMENTS.isdisjoint(name.split("/"))
+    # With surrogateescape, command-line arguments that are not UTF-8 keep their bytes.
+    return quote(name, safe="/" if is_stable else "", errors="surrogateescape")
 
 
 def has_windows(name: str) -> bool:

@@ -1,8 +1,8 @@
 """Turning arbitrary text into counter names."""
 
-from counter_client import (
-    escape_name,
-)
+import pytest
+from counter_client import escape_name
+from counter_client.names import to_url_path
 
 from counter.model.names import parse_name
 
@@ -14,3 +14,20 @@ def test_escaped_names_are_valid_and_distinct():
     assert not any("@" in name for name in names)
     assert {parse_name(name).counter for name in names} == names
     assert escape_name("views//über uns/") == "views//über uns/"
+
+
+@pytest.mark.parametrize(
+    "name, path",
+    [
+        ("views/a b?@1d", "views/a%20b%3F%401d"),
+        ("views/@1d", "views/%401d"),
+        ("a/b%2Fc", "a/b%252Fc"),
+        ("a//b", "a%2F%2Fb"),
+        ("/a", "%2Fa"),
+        ("a/", "a%2F"),
+        ("a/../b", "a%2F..%2Fb"),
+        ("a/./b", "a%2F.%2Fb"),
+    ],
+)
+def test_slashes_are_encoded_only_where_a_proxy_could_change_the_name(name, path):
+    assert to_url_path(name) == path
