@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlencode
 
 import pytest
 from counter_client import Counters, Refused
@@ -29,6 +30,7 @@ from tests.helpers import (
     write_private,
 )
 from tests.test_docs import find_blocks, read
+from tests.test_public_page import serve_site
 
 pytestmark = pytest.mark.heavy
 
@@ -314,6 +316,48 @@ def test_a_name_that_a_proxy_would_normalize_never_counts_as_another(start_proxy
     # No valid name has a dot segment, and Apache refuses the encoded slashes of the other names.
     counted = [] if recipe == "Apache" else NAMES_WITH_EMPTY_SEGMENTS
     assert list_counters(node) == dict.fromkeys(counted, 1)
+
+
+@pytest.mark.parametrize("recipe", PREPARE)
+def test_page_views_count_under_the_names_of_their_pages(start_proxy, start_node, browser, recipe):
+    with serve_site() as site:
+        node = start_node(cors_origin=(site.url,))
+        site.node = start_proxy([node.address] * 3)
+
+        def visit(path):
+            site.add_page(path, "", "data-visitors data-query=p")
+            browser.get(site.url + path)
+
+        # These come first, so that they have arrived by the time that the others have.
+        for path in "/a//b", "/?utm_campaign=../views/b", "/?utm_campaign=a/./b":
+            visit(path)
+        for path in "/blog/caf%C3%A9/", "/a/100%25", "/a/b%252Fc", "/a/b?p=1", "/a/%23b;c%5Cd":
+            visit(path)
+
+        pages = ["blog/café", "a/100%25", "a/b%252Fc", "a/b?p=1", "a/#b;c\\d"]
+        expected = {"views/@1d": 2} | {f"views/{page}@1d": 1 for page in pages}
+        if recipe != "Apache":
+            expected["views/a//b@1d"] = 1
+        wait_until(lambda: node.get("/counts?window=1d&last=2").json()["counts"] == expected)
+        wait_until(lambda: node.get("/count/visitors/all@1d:unique?last=2").json()["total"] == 1)
+
+
+@pytest.mark.parametrize("recipe", PREPARE)
+def test_the_dashboard_edits_counters_with_slashes(start_proxy, node, browser):
+    from tests.dashboard.page import Page  # needs Selenium, which is optional
+
+    proxy = start_proxy([node.address] * 3)
+    page = Page(browser)
+    for name in "a/b%2Fc", "a/ü?#;\\..\\b":
+        node.post("/increments", json={name: 5})
+        page.open(proxy, urlencode({"counter": name}))
+        page.click(".add")
+        page.wait_for_total(6)
+        assert list_counters(node) == {name: 6}
+
+        page.click(".delete")
+        page.click(".confirm")
+        wait_until(lambda: list_counters(node) == {})
 
 
 def test_batches_are_counted(proxy):

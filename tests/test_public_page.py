@@ -73,14 +73,22 @@ class SiteHandler(BaseHTTPRequestHandler):
         pass
 
 
+@contextlib.contextmanager
+def serve_site():
+    with Site() as site:
+        threading.Thread(target=site.serve_forever).start()
+        try:
+            yield site
+        finally:
+            site.shutdown()
+
+
 @pytest.fixture
 def site(start_node, tmp_path):
-    with Site() as site:
+    with serve_site() as site:
         tokens = write_private(tmp_path / "tokens", TOKENS)
         site.node = start_node(token_file=tokens, cors_origin=(site.url,))
-        threading.Thread(target=site.serve_forever).start()
         yield site
-        site.shutdown()
 
 
 @pytest.fixture(scope="module", params=[start_browser, start_firefox], ids=["chromium", "firefox"])

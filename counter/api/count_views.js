@@ -12,6 +12,7 @@
 (() => {
   const MAX_TEXT_BYTES = 240; // This leaves space for the prefix and the window in a name.
   const NEEDS_ESCAPING = /[%@\p{Cc}\u2028\u2029]/gu;
+  const UNSTABLE_SEGMENT = /(^|\/)\.{0,2}(\/|$)/; // an empty segment of a path, or . or ..
   const HOST = /^[a-z-]+:\/\/(?:www\.)?([\w.-]*\w)/;
   const INDEX_FILE = /\/index\.html?$/; // /docs/index.html is the same page as /docs/.
   const HASH_ROUTE = /^#!?(\/[^?#]*)(?:\?([^#]*))?/; // Matches #/docs?tab=2, but not #comments.
@@ -117,7 +118,7 @@
     try {
       localStorage.counterVisitor ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
       const body = new URLSearchParams({member: localStorage.counterVisitor});
-      increment(encodeURIComponent(`visitors/${site}all@1d:unique`), body);
+      increment(encodeName(`visitors/${site}all@1d:unique`), body);
     } catch {
       // The browser forbids local storage, so this visitor is not counted.
     }
@@ -202,7 +203,14 @@
   function dailyName(prefix, text) {
     const escaped = text.replace(NEEDS_ESCAPING, encodeURIComponent);
     const shortened = truncate(escaped, MAX_TEXT_BYTES - new TextEncoder().encode(site).length);
-    return encodeURIComponent(`${prefix}/${site}${trimSlashes(shortened)}@1d`);
+    return encodeName(`${prefix}/${site}${trimSlashes(shortened)}@1d`);
+  }
+
+  // Slashes stay plain, because Apache by default answers an encoded slash with 404. They are
+  // encoded only if a proxy or the browser would otherwise turn a//b into a/b, or a/../b into b.
+  function encodeName(name) {
+    const encoded = encodeURIComponent(name);
+    return UNSTABLE_SEGMENT.test(name) ? encoded : encoded.replaceAll("%2F", "/");
   }
 
   // Returns a text without its trailing slashes.

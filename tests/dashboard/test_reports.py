@@ -148,3 +148,16 @@ def test_names_are_unescaped_once_and_only_to_printable_text(page, node):
     node.post("/increments", json={f"names/{name}": 1 for name in shown}).raise_for_status()
     page.open(node)
     assert set(page.read_all(".name")) == set(shown.values())
+
+
+def test_command_keeps_an_empty_segment_from_being_merged(page, node):
+    page.open(node, "counter=a/b@1d")
+    assert page.read(".command").endswith("/increment/a/b@1d")
+    page.open(node, "counter=a//b@1d")
+    assert page.read(".command").endswith("/increment/a%2F%2Fb@1d")
+
+
+def test_link_with_a_dot_segment_does_not_open_another_counter(page, node):
+    node.post("/increment/b")
+    page.open(node, "counter=a/../b")
+    assert "no path segment that is . or .." in page.read(".notes")
