@@ -5,13 +5,15 @@ import {byId, create} from "dashboard/dom.js";
 /**
  * Open a dialog that shows a message, or that asks the user to confirm an action.
  *
- *   title   the heading
- *   text    the message
- *   fields  optional form controls, by their labels
- *   verb    the label of the button that runs the action
- *   action  an optional async function; if it fails, the dialog shows the error
+ *   title      the heading
+ *   text       the message
+ *   fields     optional form controls, by their labels
+ *   verb       the label of the button that runs the action
+ *   action     an optional async function; if it fails, the dialog shows the error. It receives an
+ *              AbortSignal, which aborts if the user closes the dialog.
+ *   onSuccess  an optional function that is called once the action is done and the dialog is closed
  */
-export function openDialog({title, text, fields = {}, verb = "", action}) {
+export function openDialog({title, text, fields = {}, verb = "", action, onSuccess}) {
   const dialog = byId("dialog").content.firstElementChild.cloneNode(true);
   dialog.ariaLabel = title;
   dialog.querySelector("h2").textContent = title;
@@ -28,18 +30,22 @@ export function openDialog({title, text, fields = {}, verb = "", action}) {
   dialog.querySelector(".confirm").textContent = verb;
   dialog.onsubmit = event => {
     event.preventDefault();
-    runAction(dialog, action);
+    runAction(dialog, action, onSuccess);
   };
 
   show(dialog);
 }
 
-async function runAction(dialog, action) {
+async function runAction(dialog, action, onSuccess) {
+  const cancellation = new AbortController();
+  dialog.addEventListener("close", () => cancellation.abort());
+
   const confirmButton = dialog.querySelector(".confirm");
   confirmButton.disabled = true;
   try {
-    await action();
+    await action(cancellation.signal);
     dialog.close();
+    onSuccess?.();
   } catch (error) {
     dialog.querySelector(".error").textContent = error.message;
     confirmButton.disabled = false;
