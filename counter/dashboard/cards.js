@@ -3,7 +3,7 @@
 
 import {createActions, createDownloadButton} from "dashboard/actions.js";
 import {createChart} from "dashboard/chart.js";
-import {create, styled} from "dashboard/dom.js";
+import {create, styled, withKey} from "dashboard/dom.js";
 import {
   NO_BREAK_SPACE,
   formatCount,
@@ -26,7 +26,7 @@ export function formatTitle({group, isRateLimit}) {
 export function createTile(report, titleText) {
   const {group, total, rows} = report;
   const title = create("h2", {}, createPageLink(group.page, titleText));
-  const tile = styled("section", "tile card", createSummary(report, title));
+  const tile = withKey(group.name, styled("section", "tile card", createSummary(report, title)));
   if (!total) return tile;
 
   appendChart(tile, report, {maxTicks: 4});
@@ -55,7 +55,8 @@ export function hasList({group, rows, isListOnly}) {
 export function createPage(report, {splits, by, permissions}) {
   const {group, total, rows} = report;
   const title = create("h2", {}, formatTitle(report));
-  const mainCard = styled("section", "page card", createSummary(report, title));
+  const summary = createSummary(report, title);
+  const mainCard = withKey(group.name, styled("section", "page card", summary));
   if (!total) return [mainCard];
 
   const isSingleNumber = group.isCounter && !group.width;
@@ -183,7 +184,8 @@ function createRows({group, rows}, by = "") {
     name.className = "name";
     name.classList.toggle("negative", row.value < 0);
     name.style.setProperty("--share", magnitudeOf(row) / largest); // This sizes the row's bar.
-    return create("li", {}, name, styled("span", "value", formatValue(row)));
+    const value = styled("span", "value", formatValue(row));
+    return withKey(row.group.name, create("li", {}, name, value));
   });
   return styled("ol", "rows", ...items);
 }

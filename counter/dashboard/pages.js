@@ -2,7 +2,7 @@
 
 import {ApiError, DEFAULT_NAME, NOT_FOUND} from "dashboard/api.js";
 import {createPage, createTile, formatTitle, hasList} from "dashboard/cards.js";
-import {create, styled} from "dashboard/dom.js";
+import {create, styled, withKey} from "dashboard/dom.js";
 import {formatName} from "dashboard/format.js";
 import {Group, loadGroups, loadSites, loadSplits} from "dashboard/groups.js";
 import {Period} from "dashboard/periods.js";
@@ -70,7 +70,7 @@ function createSiteChoice(sites, chosenFilter) {
   const createChoice = (filter, label) => {
     const link = createPageLink({filter}, label);
     link.ariaCurrent = filter === chosenFilter;
-    return link;
+    return withKey(filter, link);
   };
 
   const links = sites.map(site => createChoice(`*/site:${site}/*`, formatName(site)));
@@ -173,5 +173,14 @@ function readLimit(view, limits) {
 function createShowMore(view, limits) {
   const limit = readLimit(view, limits);
   if (limit >= limits.max) return styled("p", "more", limits.advice);
-  return styled("p", "more", createLink({limit: limit * SHOW_MORE_FACTOR}, "Show more"));
+
+  const link = createLink({limit: limit * SHOW_MORE_FACTOR}, "Show more");
+  link.addEventListener("click", focusLastEntry);
+  return withKey("show more", styled("p", "more", link));
+}
+
+/** Let the Tab key continue with the entries that are about to be added after the last one. */
+function focusLastEntry() {
+  const entries = [...document.querySelectorAll(".tile h2 a, .list a.name")];
+  entries.at(-1)?.focus({preventScroll: true});
 }

@@ -112,10 +112,26 @@ class Page:
 
         wait_until(try_to_click)
 
+    def tap(self, selector):
+        """Touch the middle of the first match, as a finger would."""
+        box = self.find(selector).rect
+        point = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
+        for kind, points in ("touchStart", [point]), ("touchEnd", []):
+            event = {"type": kind, "touchPoints": points}
+            self.browser.execute_cdp_cmd("Input.dispatchTouchEvent", event)
+
+    def focus(self, selector):
+        self.browser.execute_script("arguments[0].focus()", self.find(selector))
+
+    @property
+    def focused(self):
+        """The element that has the focus."""
+        return self.browser.switch_to.active_element
+
     def press_tab(self):
         """Press the Tab key, and return the element that then has the focus."""
         ActionChains(self.browser).send_keys(Keys.TAB).perform()
-        return self.browser.switch_to.active_element
+        return self.focused
 
     @contextlib.contextmanager
     def reloading(self):

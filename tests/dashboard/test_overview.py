@@ -17,6 +17,7 @@ PERIODS = {
     "Last week": ("11-23 11-29", "11-23 11-29", "11-16 11-22"),
     "This month": ("12-01 12-02", "12-01 12-01", "11-01 11-01"),
     "Last month": ("11-01 11-30", "11-01 11-30", "10-01 10-31"),
+    "7 days": ("11-26 12-02", "11-26 12-01", "11-19 11-24"),
     "30 days": ("11-03 12-02", "11-03 12-01", "10-04 11-01"),
 }
 
@@ -140,6 +141,52 @@ def test_filter_narrows_the_totals(page, noon, node):
     page.wait_for(".message", "No name starts with “views/bx y”")
 
 
+def test_filter_keeps_what_is_typed_while_the_address_changes(page, node):
+    node.post("/increments", json={"views/a": 1, "visits": 2})
+    page.open(node)
+    # Type a character between the page's change of the address and its "hashchange" handler.
+    page.browser.execute_script("""
+        const filter = document.getElementById("filter");
+        const type = () => {
+            filter.value += "e";
+            filter.dispatchEvent(new Event("input"));
+        };
+        navigation.addEventListener("currententrychange", type, {once: true});
+    """)
+    page.find("#filter").send_keys("vi")
+    wait_until(lambda: page.browser.current_url.endswith("#filter=vie"))
+    assert page.find("#filter").get_property("value") == "vie"
+
+
+def test_filter_keeps_the_focus_when_it_is_emptied(page, node):
+    node.post("/increments", json={"views": 1, "orders": 2})
+    page.open(node, "filter=v")
+    page.find("#filter").send_keys("\b")
+    wait_until(lambda: len(page.read_totals()) == 2)
+    assert page.focused.get_attribute("id") == "filter"
+
+
+def test_filter_follows_the_back_button(page, node):
+    node.post("/increments", json={"views/a": 1, "views/b": 2})
+    page.open(node)
+    page.find("#filter").send_keys("vi")
+    wait_until(lambda: page.browser.current_url.endswith("#filter=vi"))
+    page.click("a.name", "a")
+    wait_until(lambda: page.find("#filter").get_property("value") == "")
+    page.browser.back()
+    wait_until(lambda: page.find("#filter").get_property("value") == "vi")
+
+
+def test_on_a_phone_the_first_tap_after_the_empty_filter_counts(page, noon, node):
+    node.post("/increments", json={"views/a@1d": 1, "views/b@1d": 2})
+    page.set_layout(390, "light")
+    page.open(node)
+    page.tap("#filter")
+    wait_until(lambda: page.focused.get_attribute("id") == "filter")
+    page.tap("#presets a")
+    page.wait_for("#presets [aria-current=true]", "Today")
+
+
 def test_filter_finds_a_name_as_its_tile_lists_it(page, node):
     node.post("/increments", json={"tokens/acme/gpt": 1, "tokens/bolt/gpt": 2, "bolts": 4})
     page.open(node, "filter=acme")
@@ -166,8 +213,18 @@ def test_more_tiles_are_shown_on_request(page, node):
     node.post("/increments", json={f"n{number}": 1 for number in range(26)})
     page.open(node)
     assert len(page.read_totals()) == 24
-    page.click(".more a")
+    page.find(".more a").send_keys("\n")
     wait_until(lambda: len(page.read_totals()) == 26)
+    assert page.press_tab().text == page.read_all(".tile h2")[24]
+
+
+def test_focus_stays_on_its_tile_when_an_earlier_tile_goes(page, node):
+    node.post("/increments", json={"a": 3, "b": 2, "c": 1})
+    page.open(node)
+    page.focus(".tile:nth-child(2) a")
+    node.delete("/count/a")
+    wait_until(lambda: list(page.read_totals()) == ["b", "c"])
+    assert page.focused.text == "b"
 
 
 def test_first_visit_shows_a_live_count_and_its_command(page, node, axe):

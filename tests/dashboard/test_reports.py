@@ -67,8 +67,24 @@ def test_long_list_grows_on_request(page, node):
     node.post("/increments", json={f"n/{number}": number for number in range(1, 100)})
     page.open(node, "match=n/*")
     assert page.read_rows() == [f"{number} {number}" for number in range(99, 74, -1)]
-    page.click(".more a")
+    page.find(".more a").send_keys("\n")
     wait_until(lambda: len(page.read_rows()) == 99)
+    assert page.press_tab().text == "74"
+
+
+@pytest.mark.parametrize("fragment", ["", "match=n/*"], ids=["tile", "page"])
+def test_focus_stays_on_its_counter_when_the_ranking_changes(page, node, fragment):
+    node.post("/increments", json={"n/a": 3, "n/b": 2, "n/c": 1})
+    page.open(node, fragment)
+    page.focus(".rows li:nth-child(2) a")
+
+    node.post("/increment/n/b?amount=10")
+    page.wait_for_rows("b 12", "a 3", "c 1")
+    assert page.focused.text == "b"
+
+    node.post("/increments", json={"n/a": 20, "n/c": 30, "n/d": 15})
+    page.wait_for_rows("c 31", "a 23", "d 15", "b 12")
+    assert page.focused.text == "b"
 
 
 def test_long_names_and_huge_values_are_readable(page, noon, node, axe):
@@ -112,10 +128,36 @@ def test_counter_is_deleted_after_a_confirmation(page, site):
     assert site.count("views/home@1d") == 1
     page.click(".delete")
     page.click(".confirm")
-    page.wait_for_total(0)
-    wait_until(lambda: not page.read_all("dialog"))
-    page.click(".back a")
     page.wait_for_rows("blog/b 20", "blog/a 2")
+    assert page.read("#notice") == "Deleted views/home."
+    assert page.read_all("dialog") == []
+
+
+def test_deletion_returns_to_the_list_that_led_to_the_counter(page, site, axe):
+    page.open(site, "match=views/*@1d&period=last-week")
+    page.click("a.name", "home")
+    page.click(".delete")
+    page.click(".confirm")
+    page.wait_for_total(20)
+    assert page.read_rows() == ["blog/b 20"]
+    assert page.focused.text == "Deleted views/home."
+    page.check_layouts(axe)
+
+    page.choose_period("Today")
+    assert page.read_all("#notice") == []
+
+
+def test_deletion_of_the_only_counter_is_confirmed_until_the_next_edit(page, node):
+    node.post("/increment/orders")
+    page.open(node)
+    page.click(".delete")
+    page.click(".confirm")
+    page.wait_for(".page h2", "default")
+    assert page.read("#notice") == "Deleted orders."
+
+    page.click(".add")
+    page.wait_for_total(1)
+    assert page.read_all("#notice") == []
 
 
 def test_rejected_write_is_explained(page, node):
