@@ -27,7 +27,7 @@ from counter.api.reports import criteria, export
 from counter.cluster.cluster import Cluster
 from counter.config import Config
 from counter.crdt.table import new_id
-from counter.disk import backups, database, datafile, sidecars
+from counter.disk import backups, database, datafile, saved_options, sidecars
 from counter.disk.database import Meta
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
 from counter.model.names import suffix_of
@@ -175,7 +175,7 @@ def _check_backup(
 ) -> Iterator[tuple[Path, str]]:
     """Check a temporary copy of a backup against `config`. Yield its path and a description."""
     with _copy(source, tracker, beside=path) as (copy, meta):
-        datafile.check_options("the backup", meta, config)
+        saved_options.check("the backup", meta, config)
         store, rule_keeper = _load(copy, meta, config, tracker)
         counters = store.usage().counters
         if counters == 0:

@@ -48,7 +48,7 @@ def write_events(node: Node, request: Request) -> Response:
     try:
         with batches.hold_slot(node, request, "/events", concern):
             events = _parse_events(node, request)
-            outcomes, write_ids = _apply_events(node, events)
+            outcomes, write_ids = _apply_events(node, events, concern)
         confirmation = _wait_for_all(node, write_ids, concern)
     finally:
         # Push once, and last: a wait for ?acks syncs too, and an earlier push would repeat that.
@@ -64,7 +64,7 @@ def write_events(node: Node, request: Request) -> Response:
 
 
 def _apply_events(
-    node: Node, events: list[Write | Rejected]
+    node: Node, events: list[Write | Rejected], concern: WriteConcern | None
 ) -> tuple[list[Outcome], list[WriteId]]:
     """Return the outcome of each event, and the ids of those that have counted, now or earlier."""
     outcomes = []
@@ -74,7 +74,7 @@ def _apply_events(
             outcomes.append(describe_problem(event))
             continue
         try:
-            readiness.admit(node, event)
+            readiness.admit(node, event, concern)
             result = node.replicator.apply(event, now=node.clock.time())
         except Rejected as error:
             outcomes.append(_handle_rejection(node, error, has_counted=bool(write_ids)))

@@ -1,8 +1,9 @@
 """The data file, which keeps the counts across a restart of the whole cluster.
 
-datafile.py     Keeps the file up to date while the node runs. Start here.
-database.py     The file's format, and the SQL that reads and writes it.
-sidecars.py     The lock, and the writer id that a standalone node saves for its next run.
-erasure.py      Decides when to vacuum the file, which erases the names of deleted counters.
-backups.py      Copies the file, and puts a copy in its place.
+datafile.py       Keeps the file up to date while the node runs. Start here.
+database.py       The file's format, and the SQL that reads and writes it.
+saved_options.py  Ties the file to its --cluster and --time-zone.
+sidecars.py       The lock, and the writer id that a standalone node saves for its next run.
+erasure.py        Decides when to vacuum the file, which erases the names of deleted counters.
+backups.py        Copies the file, and puts a copy in its place.
 """

@@ -33,7 +33,7 @@ def stall(monkeypatch):
     """Make nodes stall just before they apply a write, until `stall.may_end` is set."""
     stall = SimpleNamespace(has_begun=threading.Event(), may_end=threading.Event())
 
-    def admit_slowly(node, write):
+    def admit_slowly(node, write, concern):
         stall.has_begun.set()
         assert stall.may_end.wait(DEADLINE_S)
 
