@@ -1,30 +1,19 @@
 """Tokens and their permissions.
 
 Without --token-file, anyone who can connect may do anything. With a token file, a caller may do
-only what the lines of the file grant. Each line has a permission, a token and an optional prefix:
-
-    write 9f86d0                  # This token may read and change every counter.
-    write 5ac0f8 shop/            # This token may read and change the counters under shop/.
-    read  e3b0c4 tokens/acme/     # This token may only read.
-    count -      views/@1d        # Anyone may add 1 to a daily counter under views/.
+only what the lines of the file grant; token_file.py has their syntax.
 """
 
 import hashlib
-import re
 from collections import defaultdict
 from dataclasses import dataclass
-from pathlib import Path
 
 from counter.config import Config
 from counter.errors import ConfigError, Reason, Rejected
-from counter.model.names import Name, parse_suffix
+from counter.model.names import Name
+from counter.node import token_file
+from counter.node.token_file import ALL_COUNTERS, EVERYONE, TokenLine
 from counter.process.system import is_loopback
-
-PERMISSIONS = ("read", "write", "count")
-EVERYONE = "-"  # In place of a token, this grants a permission to all callers.
-ALL_COUNTERS = ""  # Every name starts with the empty prefix.
-# Within a line, a comment needs white space around its #, because #tag and c#/ are valid prefixes.
-COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")
 
 
 @dataclass(frozen=True)
@@ -75,18 +64,17 @@ class Grant:
 UNRESTRICTED = Grant(read=(ALL_COUNTERS,), write=(ALL_COUNTERS,))
 
 
-@dataclass(frozen=True)
-class TokenLine:
-    permission: str
-    token: str
-    prefix: str = ALL_COUNTERS
-
-
 class Tokens:
-    """The tokens in --token-file, whose `path` is None without that option. Thread-safe."""
+    """The tokens in --token-file, whose `path` is None without that option. Thread-safe.
+
+    Attributes:
+        has_only_revoked: Whether an invalid file has revoked tokens since the last valid one.
+    """
 
     def __init__(self, path: str | None) -> None:
+        self.has_only_revoked = False
         self._path = path
+        self._lines: list[TokenLine] = []  # those in force
         self._grants: dict[bytes, Grant] = {}  # by the hash of the token
         self._anonymous = Grant(is_anonymous=True)
         self.reload()
@@ -106,18 +94,36 @@ class Tokens:
         return grant
 
     def reload(self) -> None:
-        """Read the file. If it cannot be used, keep the previous tokens and raise ConfigError."""
+        """Read the file. If it cannot be used, raise ConfigError.
+
+        An invalid file grants nothing new, because a typo such as a line break before the prefix
+        can make a line grant too much. But a typo must not keep a leaked token working. So the
+        tokens that the file no longer has are revoked, and the others keep their old permissions.
+        """
         if self._path is None:
             return
 
+        text = token_file.read(self._path)
+        try:
+            lines = token_file.parse(text)
+        except ConfigError:
+            if removed := token_file.find_removed({line.token for line in self._lines}, text):
+                self._apply([line for line in self._lines if line.token not in removed])
+                self.has_only_revoked = True
+            raise
+        self._apply(lines)
+        self.has_only_revoked = False
+
+    def _apply(self, lines: list[TokenLine]) -> None:
+        self._lines = lines
         lines_by_token: dict[str, list[TokenLine]] = defaultdict(list)
-        for line in _read_token_file(self._path):
+        for line in lines:
             lines_by_token[line.token].append(line)
         public_lines = lines_by_token.pop(EVERYONE, [])
 
         self._grants = {
-            _hash(token): _build_grant(lines + public_lines, is_anonymous=False)
-            for token, lines in lines_by_token.items()
+            _hash(token): _build_grant(own_lines + public_lines, is_anonymous=False)
+            for token, own_lines in lines_by_token.items()
         }
         self._anonymous = _build_grant(public_lines, is_anonymous=True)
 
@@ -138,51 +144,6 @@ def describe_open_access(config: Config) -> str | None:
 def _hash(token: str) -> bytes:
     """Hash a token, so that the duration of a lookup reveals nothing about the valid tokens."""
     return hashlib.sha256(token.encode()).digest()
-
-
-def _read_token_file(path: str) -> list[TokenLine]:
-    """Return the lines of a token file, without comments and blank lines. Raises ConfigError."""
-    try:
-        text = Path(path).read_text("utf-8-sig")
-    except (OSError, UnicodeError) as error:
-        raise ConfigError(f"cannot read --token-file: {error}") from None
-
-    if re.fullmatch(r"\s*[^\s#]+\s*", text) and text.strip() not in PERMISSIONS:
-        raise ConfigError(
-            "--token-file or COUNTER_TOKEN_FILE has only a token, like the file of a client;"
-            " a node needs lines such as: read TOKEN"
-        )
-
-    lines = []
-    for number, line in enumerate(text.splitlines(), start=1):
-        words = COMMENT.sub("", line).split()
-        if not words:
-            continue
-        try:
-            lines.append(_parse_line(words))
-        except ValueError as error:
-            raise ConfigError(f"--token-file, line {number}: {error}") from None
-
-    if not lines:
-        raise ConfigError("--token-file has no tokens; write lines such as: read TOKEN")
-    return lines
-
-
-def _parse_line(words: list[str]) -> TokenLine:
-    """Parse the words of one line. Raises ValueError."""
-    if len(words) not in (2, 3) or words[0] not in PERMISSIONS:
-        raise ValueError("expected read, write or count, then TOKEN and an optional PREFIX")
-    line = TokenLine(*words)
-
-    _, at_sign, suffix = line.prefix.partition("@")
-    if at_sign:
-        if line.permission != "count":
-            raise ValueError(
-                f"a {line.permission} prefix covers all windows, so leave out the @ and what"
-                " follows"
-            )
-        parse_suffix(suffix)  # Report a malformed suffix now, and not on the first request.
-    return line
 
 
 def _build_grant(lines: list[TokenLine], *, is_anonymous: bool) -> Grant:

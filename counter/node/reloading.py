@@ -1,8 +1,8 @@
 """Reloads the secret, the tokens and the certificate, which a node does on SIGHUP.
 
-If a file cannot be used, the node goes on with its previous contents. That is easy to miss: a token
-that was to be revoked still works, and the next restart fails. So GET /peers lists the failure as a
-problem until a reload of that file succeeds.
+If a file cannot be used, the node goes on with its previous contents, less any removed tokens. That
+is easy to miss: the change is not in force, and the next restart fails. So GET /peers lists the
+failure as a problem until a reload of that file succeeds.
 """
 
 import logging

@@ -1,0 +1,113 @@
+"""Parses --token-file. Each line has a permission, a token and an optional prefix:
+
+    write 9f86d0                  # This token may read and change every counter.
+    write 5ac0f8 shop/            # This token may read and change the counters under shop/.
+    read  e3b0c4 tokens/acme/     # This token may only read.
+    count -      views/@1d        # Anyone may add 1 to a daily counter under views/.
+
+access.py turns the lines into the permissions of each caller.
+"""
+
+import re
+from dataclasses import dataclass
+from itertools import takewhile
+from pathlib import Path
+
+from counter.errors import ConfigError
+from counter.model.names import parse_suffix
+
+PERMISSIONS = ("read", "write", "count")
+EVERYONE = "-"  # In place of a token, this grants a permission to all callers.
+ALL_COUNTERS = ""  # Every name starts with the empty prefix.
+# Within a line, a comment needs white space around its #, because #tag and c#/ are valid prefixes.
+COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")
+
+
+@dataclass(frozen=True)
+class TokenLine:
+    permission: str
+    token: str
+    prefix: str = ALL_COUNTERS
+
+
+def read(path: str) -> str:
+    """Return the text of a token file. Raises ConfigError."""
+    try:
+        return Path(path).read_text("utf-8-sig")
+    except (OSError, UnicodeError) as error:
+        raise ConfigError(f"cannot read --token-file: {error}") from None
+
+
+def parse(text: str) -> list[TokenLine]:
+    """Return the lines of a token file, without comments and blank lines. Raises ConfigError."""
+    if re.fullmatch(r"\s*[^\s#]+\s*", text) and text.strip() not in PERMISSIONS:
+        raise ConfigError(
+            "--token-file or COUNTER_TOKEN_FILE has only a token, like the file of a client;"
+            " a node needs lines such as: read TOKEN"
+        )
+
+    lines = []
+    for number, words in enumerate(_split_words(text), start=1):
+        if not words:
+            continue
+        try:
+            lines.append(_parse_line(words))
+        except ValueError as error:
+            raise ConfigError(f"--token-file, line {number}: {error}") from None
+
+    if not lines:
+        raise ConfigError("--token-file has no tokens; write lines such as: read TOKEN")
+    return lines
+
+
+def find_removed(tokens: set[str], text: str) -> set[str]:
+    """Return those of `tokens` that are no longer in the text of a file that parse() refuses.
+
+    A file that is empty or cut off, as while it is being written, shows no removal. Neither does a
+    file that has only bare tokens, like a client's.
+    """
+    lines = _split_words(text)
+    has_permissions = any(len(words) > 1 for words in lines)
+    if not has_permissions or (not text.endswith("\n") and _is_unfinished(lines[-1])):
+        return set()
+
+    removed = set(tokens)
+    for words in lines:
+        try:
+            removed.discard(_parse_line(words).token)
+        except ValueError:
+            # The typo may be a missing space, so look for the tokens anywhere before a comment.
+            line = " ".join(takewhile(lambda word: not word.startswith("#"), words))
+            removed = {token for token in removed if token not in line}
+    return removed
+
+
+def _split_words(text: str) -> list[list[str]]:
+    """Return the words of each line, without its comment."""
+    return [COMMENT.sub("", line).split() for line in text.splitlines()]
+
+
+def _is_unfinished(words: list[str]) -> bool:
+    """Return whether a line is invalid, but may be the start of one such as `count - a@1d`."""
+    try:
+        _parse_line(words)
+    except ValueError:
+        return len(words) == 1 or (len(words) == 3 and words[0] == "count")
+    return False
+
+
+def _parse_line(words: list[str]) -> TokenLine:
+    """Parse the words of one line. Raises ValueError."""
+    if len(words) not in (2, 3) or words[0] not in PERMISSIONS:
+        raise ValueError("expected read, write or count, then TOKEN and an optional PREFIX")
+    line = TokenLine(*words)
+
+    _, at_sign, suffix = line.prefix.partition("@")
+    if at_sign:
+        if line.permission != "count":
+            raise ValueError(
+                f"a {line.permission} prefix covers all windows, so leave out the @ and what"
+                " follows"
+            )
+        parse_suffix(suffix)  # Report a malformed suffix now, and not on the first request.
+    return line
