@@ -6,4 +6,5 @@ saved_options.py  Ties the file to its --cluster and --time-zone.
 sidecars.py       The lock, and the writer id that a standalone node saves for its next run.
 erasure.py        Decides when to vacuum the file, which erases the names of deleted counters.
 backups.py        Copies the file, and puts a copy in its place.
+read_only.py      Opens the file for a backup, without changing it or following its journal.
 """

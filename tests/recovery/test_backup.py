@@ -158,6 +158,7 @@ def test_signal_leaves_no_scratch_file(stopped, number):
         pytest.skip("the tests are running under nohup")
     command = [*COMMAND, "restore", "-", "--data", "a.db"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.stdin.write(Path("backup.db").read_bytes())
         wait_until(lambda: any(path.stat().st_size for path in feed(process)))
         process.send_signal(number)
         _, errors = process.communicate(timeout=DEADLINE_S)

@@ -59,6 +59,13 @@ def test_restore_reads_standard_input(run, monkeypatch):
     assert count_orders("a.db") == 42
 
 
+def test_input_that_is_no_backup_is_refused_before_it_is_copied(run, monkeypatch):
+    zeros = io.BytesIO(bytes(1_000_000))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(zeros))
+    assert_refuses(run, "restore - --data a.db", "is not a data file")
+    assert zeros.tell() < 1000
+
+
 def test_restore_says_if_there_was_no_data_file(run):
     assert "check that this is the node's --data" in run("restore backup.db --data typo.db").stdout
 
