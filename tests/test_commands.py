@@ -48,9 +48,3 @@ def test_a_node_warns_of_a_variable_that_does_not_protect_it(
 ):
     monkeypatch.setenv(variable, "9f86d0")
     assert variable in read_startup_log()
-
-
-def test_a_node_warns_of_a_star_in_a_keep_rule(read_startup_log):
-    log = read_startup_log("--keep=views/*@1d=800", "--keep=billing/@1d=800")
-    assert "the * in --keep views/*@1d=800 is taken literally" in log
-    assert "billing/" not in log

@@ -146,8 +146,6 @@ INVALID_OPTIONS = """
 --cors-origin shop.example    expected https://HOST
 --allow-host a/b              expected a host
 --tls-ca /none                need --tls-cert
---host 0.0.0.0                add --secret-file and --token-file, or else --insecure
---host ::                     add --secret-file and --token-file, or else --insecure
 --heart 5                     unrecognized arguments: --heart 5; see --help
 """
 

@@ -16,7 +16,7 @@ from tests.helpers import PROGRAM, Client, run_program, wait_until
 
 pytestmark = pytest.mark.heavy
 
-DEBIAN_12 = ("requests==2.28.1", "urllib3==1.26.12")
+OLDEST_LIBRARIES = ("requests==2.29.0", "urllib3==1.26.12")
 
 
 @pytest.fixture
@@ -44,6 +44,14 @@ def test_advice_in_a_virtual_environment_works(checkout):
     command = [".venv/bin/python", "counter_server.py", "--version"]
     run_program(*read_advice(*command))
     run_program(*command)
+
+
+def test_advice_for_a_version_of_requests_that_is_too_old_works(checkout, start_process):
+    run_program(sys.executable, "-m", "venv", ".venv")
+    run_program(".venv/bin/pip", "install", "requests==2.28.1")
+    program = [".venv/bin/python", "counter_server.py"]
+    run_program(*read_advice(*program, "--port=0"))
+    assert start_process(program=program).client.get("/healthz").ok
 
 
 def test_advice_in_an_environment_of_uv_works(checkout):
@@ -91,13 +99,13 @@ def test_packages_build_without_deprecation_warnings(checkout, project):
     assert "deprecat" not in output.lower()
 
 
-@pytest.fixture(scope="module", params=["current", "Debian 12"])
+@pytest.fixture(scope="module", params=["current", "oldest"])
 def program(request, tmp_path_factory):
     """The command that runs a node with certain versions of requests and urllib3."""
     if request.param == "current":
         return (sys.executable, PROGRAM)
     folder = tmp_path_factory.mktemp("libraries")
-    run_program(sys.executable, "-m", "pip", "install", "--target", folder, *DEBIAN_12)
+    run_program(sys.executable, "-m", "pip", "install", "--target", folder, *OLDEST_LIBRARIES)
     return ("env", f"PYTHONPATH={folder}", sys.executable, PROGRAM)
 
 

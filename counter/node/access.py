@@ -8,12 +8,10 @@ import hashlib
 from collections import defaultdict
 from dataclasses import dataclass
 
-from counter.config import Config
 from counter.errors import ConfigError, Reason, Rejected
 from counter.model.names import Name
 from counter.node import token_file
 from counter.node.token_file import ALL_COUNTERS, EVERYONE, TokenLine
-from counter.process.system import is_loopback
 
 
 @dataclass(frozen=True)
@@ -126,19 +124,6 @@ class Tokens:
             for token, own_lines in lines_by_token.items()
         }
         self._anonymous = _build_grant(public_lines, is_anonymous=True)
-
-
-def describe_open_access(config: Config) -> str | None:
-    """Return a warning if other machines can use this node without a token, or else None.
-
-    Such a node still starts, because clusters from before 5.2 must be able to upgrade.
-    """
-    if is_loopback(config.host) or config.token_file or config.insecure:
-        return None
-    return (
-        "lets anyone on the network read, change and delete every counter; give your clients a"
-        " token and then add --token-file, or add --insecure if you trust the network"
-    )
 
 
 def _hash(token: str) -> bytes:

@@ -15,19 +15,19 @@ def check() -> None:
     if sys.version_info < MIN_PYTHON_VERSION:
         sys.exit(f"Python 3.10 or later is required, but {sys.executable} is older")
     if not _is_installed("requests"):
-        sys.exit(f"requests is not installed; run: {_suggest_install_command()}")
+        sys.exit(f"requests is not installed; run: {suggest_install_command()}")
 
 
-def _suggest_install_command() -> str:
-    """Return the shell command that is most likely to install requests on this system."""
+def suggest_install_command() -> str:
+    """Return the shell command that is most likely to install or upgrade requests here."""
     is_system_python = sys.prefix == sys.base_prefix
     if is_system_python and sys.platform != "win32":
         # Many systems do not let pip install packages outside a virtual environment (PEP 668).
         return "python3 -m venv .venv && . .venv/bin/activate && pip install requests"
     if not _is_installed("pip"):
         # uv creates virtual environments without pip.
-        return "uv pip install requests"
-    return f"{sys.executable} -m pip install requests"
+        return "uv pip install --upgrade requests"
+    return f"{sys.executable} -m pip install --upgrade requests"
 
 
 def _is_installed(package: str) -> bool:

@@ -97,7 +97,7 @@ def test_roll_out_stops_if_the_pods_would_get_a_longer_tag(tag, status):
     Path("kustomization.yaml").touch()
     line = f"""
         docker() {{ :; }}
-        kubectl() {{ printf '%s\\n' 'name: COUNTER_HOST' 'image: example/counter:{tag}'; }}
+        kubectl() {{ printf '%s\\n' COUNTER_{{HOST,INSECURE}} 'image: example/counter:{tag}'; }}
         export -f docker kubectl; "$0" example/counter:5.0.1
     """
     script = PROGRAM.parent / "deploy/kubernetes/roll-out"
@@ -118,6 +118,7 @@ def roll_out(base, *, pods, secret):
                 kustomize*)
                     grep -q no-tokens kustomization.yaml ||
                         echo '{{name: COUNTER_TOKEN_FILE, value: /run/secrets/counter/tokens}}'
+                    grep -o COUNTER_INSECURE kustomization.yaml
                     printf '%s\\n' COUNTER_HOST 'image: example/counter:2';;
                 *) echo "$*";;
             esac
@@ -130,13 +131,16 @@ def roll_out(base, *, pods, secret):
 
 @pytest.mark.parametrize(
     ("pods", "base"),
-    [("COUNTER_HOST", "kubernetes/no-tokens"), ("COUNTER_TOKEN_FILE", "kubernetes/base")],
+    [
+        ("COUNTER_HOST", "kubernetes/no-tokens, with-COUNTER_INSECURE"),
+        ("COUNTER_TOKEN_FILE", "kubernetes/base"),
+    ],
 )
 def test_roll_out_switches_tokens_neither_on_nor_off(pods, base):
-    result = roll_out("kubernetes/base", pods=pods, secret='"secret" "tokens"')
+    result = roll_out(base, pods=pods, secret='"secret" "tokens"')
     assert "apply -k ." in result.stdout
     assert Path("kustomization.yaml").read_text() == f"resources: [{base}]"
-    assert ("enable-tokens" in result.stderr) == (base == "kubernetes/no-tokens")
+    assert result.stderr == ""
 
 
 @pytest.mark.parametrize(
@@ -144,6 +148,8 @@ def test_roll_out_switches_tokens_neither_on_nor_off(pods, base):
     [
         ("../my-overlay", "COUNTER_HOST", '"secret"', "this would switch on tokens"),
         ("kubernetes/no-tokens", "COUNTER_TOKEN_FILE", '"secret"', "this would switch off tokens"),
+        ("kubernetes/base", "COUNTER_HOST", '"secret"', "this would switch on tokens"),
+        ("kubernetes/no-tokens", "COUNTER_HOST", '"secret"', "the pods would not start"),
         ("kubernetes/base", "", '"secret"', "the Secret counter has no tokens"),
         ("kubernetes/base", "COUNTER_TOKEN_FILE", '"secret"', "the Secret counter has no tokens"),
         ("kubernetes/base", "", "", "create the files secret and tokens"),

@@ -1,6 +1,5 @@
-# Removes the tokens from ../base, so that any pod can read and delete every counter. ../roll-out
-# uses this for a cluster from before 5.2, whose clients have no token, until you run
-# ../enable-tokens. See docs/guides/containers.md.
+# Removes the tokens from ../base, so that any pod can read and delete every counter. The pods then
+# start only if you also set COUNTER_INSECURE. See docs/guides/containers.md.
 
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -1,0 +1,93 @@
+"""Refuses to start a node whose options or libraries would lose, miscount or expose counts.
+
+These checks are not part of parsing the options, because the commands backup, restore, export and
+check take the same options. A nightly backup must not stop over an option that it does not use.
+"""
+
+import re
+import sqlite3
+from contextlib import closing
+
+import requests
+
+from counter.config import Config
+from counter.errors import ConfigError
+from counter.model.windows import is_machine_zone
+from counter.process import preflight
+from counter.process.system import is_loopback
+
+# Earlier versions ignore the timeout and the Retry for a streamed body. One lost sync would then
+# occupy its worker for good, and stop all pushes to that peer.
+MIN_REQUESTS_VERSION = (2, 29)
+MIN_SQLITE_VERSION = (3, 27)  # Backups need VACUUM INTO.
+
+
+def check(config: Config) -> None:
+    """Raise ConfigError, with the correction, if a node must not start with these options."""
+    _check_access(config)
+    _check_keep_rules(config)
+    _check_time_zone(config)
+    _check_requests()
+    if config.data:
+        _check_sqlite()
+
+
+def _check_access(config: Config) -> None:
+    if is_loopback(config.host) or config.insecure:
+        return
+    if not config.secret_file:
+        raise ConfigError(
+            f"--host {config.host} lets anyone on the network join and change the counts;"
+            " add --secret-file and --token-file, or else --insecure"
+        )
+    if not config.token_file:
+        raise ConfigError(
+            f"--host {config.host} lets anyone on the network read and delete every counter;"
+            " give your clients a token and then add --token-file, or add --insecure if you trust"
+            " the network"
+        )
+
+
+def _check_keep_rules(config: Config) -> None:
+    # A rule that matches nothing lets the history expire that it was meant to keep. Rules from a
+    # data file or from a peer may still have a *, since a counter's name can contain one.
+    for rule in config.keep:
+        if "*" in rule:
+            raise ConfigError(
+                f"--keep {rule} has a *, but a rule takes no pattern;"
+                " give the text that the names start with, as in views/@1d=800"
+            )
+
+
+def _check_time_zone(config: Config) -> None:
+    if is_machine_zone(config.time_zone):
+        raise ConfigError(
+            f"--time-zone {config.time_zone} can mean another zone on each machine; give the zone's"
+            " name, such as Europe/Berlin, which `readlink /etc/localtime` shows"
+        )
+
+
+def _check_requests() -> None:
+    version = tuple(map(int, re.findall("[0-9]+", requests.__version__)))
+    if version < MIN_REQUESTS_VERSION:
+        raise ConfigError(
+            f"requests {requests.__version__} can stall replication, so a node needs 2.29 or later;"
+            f" run: {preflight.suggest_install_command()}"
+        )
+
+
+def _check_sqlite() -> None:
+    if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION or not _has_json_each():
+        raise ConfigError(
+            f"--data needs SQLite 3.27 or later with json_each(), which this Python's"
+            f" {sqlite3.sqlite_version} is not; use another Python, as from uv or conda-forge"
+        )
+
+
+def _has_json_each() -> bool:
+    with closing(sqlite3.connect(":memory:")) as db:
+        try:
+            db.execute("SELECT * FROM json_each('[]')")
+        except sqlite3.OperationalError:
+            return False
+    return True
