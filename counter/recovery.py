@@ -22,15 +22,14 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from counter.api.params import Query
-from counter.api.reports import criteria, export
+from counter.api.reports import export
 from counter.cluster.cluster import Cluster
 from counter.config import Config
 from counter.crdt.table import new_id
 from counter.disk import backups, database, datafile, saved_options, sidecars
 from counter.disk.database import Meta
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
-from counter.model.names import suffix_of
+from counter.model.names import normalize_prefix, suffix_of
 from counter.model.retention import Rule, windows_to_keep
 from counter.model.windows import MAX_TIME, Calendar
 from counter.node.keep_rules import RuleKeeper
@@ -223,9 +222,9 @@ def print_csv(config: Config, source: str, prefix: str) -> None:
     Raises:
         DataFileError: The file is missing or damaged.
         ConfigError: This machine lacks the file's time zone.
-        Invalid: The prefix has an invalid width, or seems to be meant as the output file's name.
+        Invalid: No name can have the prefix, or it seems to be meant as the output file's name.
     """
-    prefix = criteria.parse_prefix(Query(prefix=prefix))
+    prefix = normalize_prefix(prefix)
     # Load from a copy: a node cannot save while its file is being read, and copying is far faster
     # than loading. The copy goes beside --data if that folder is writable, or else to TMPDIR.
     beside = config.data if config.data and _can_write_beside(config.data) else None

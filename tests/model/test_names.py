@@ -3,7 +3,7 @@
 import pytest
 
 from counter.errors import Invalid
-from counter.model.names import PLAIN, parse_name, suffix_of
+from counter.model.names import PLAIN, normalize_prefix, parse_name, suffix_of
 
 VALID = ["visits", "...", ".hidden/.git", "a b", 'quote"and\\backslash', "ü" * 128]
 VALID += ["blog/über-uns", "\N{MAN}\N{ZERO WIDTH JOINER}\N{WOMAN}", "/", "/a", "a/", "a//b"]
@@ -37,3 +37,19 @@ def test_a_width_has_one_canonical_spelling(text, counter):
 
 def test_a_name_without_a_width_is_plain():
     assert parse_name("visits").width is suffix_of("visits").width is PLAIN
+
+
+@pytest.mark.parametrize(
+    "prefix", ["", "a/", "a/.", "a/..", "a@", "a@15", "a@1d:unique", "a" * 256]
+)
+def test_a_prefix_is_valid_if_a_name_can_start_with_it(prefix):
+    assert normalize_prefix(prefix) == prefix
+
+
+@pytest.mark.parametrize(
+    "prefix",
+    ["@", "@1d", "a@b", "a@1d/", "a@163.com", "a@0", "a@@", "./", "a/.@", "a\n", "a" * 257],
+)
+def test_a_prefix_that_no_name_can_have_is_refused(prefix):
+    with pytest.raises(Invalid):
+        normalize_prefix(prefix)

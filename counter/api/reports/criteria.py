@@ -16,7 +16,15 @@ from counter.api.periods import Period, parse_period
 from counter.api.reports import groups
 from counter.api.router import Request
 from counter.errors import Invalid
-from counter.model.names import NO_SUFFIX, SUFFIX, Suffix, has_windows, parse_suffix, suffix_of
+from counter.model.names import (
+    NO_SUFFIX,
+    SUFFIX,
+    Suffix,
+    has_windows,
+    normalize_prefix,
+    parse_suffix,
+    suffix_of,
+)
 from counter.model.windows import Calendar
 
 
@@ -82,18 +90,14 @@ def parse_criteria(request: Request, calendar: Calendar) -> Criteria:
 
 
 def parse_prefix(query: Query) -> str:
-    """Return the prefix in ?prefix or ?match, in its stored form: views@24h becomes views@1d."""
+    """Return the canonical form of the prefix in ?prefix or ?match. Raises Invalid."""
     if "prefix" in query and "match" in query:
         raise Invalid("give either `prefix` or `match`, but not both")
     if "match" in query:
         prefix, _, _ = query["match"].partition("*")
     else:
         prefix = query.get("prefix", "")
-
-    base, _, suffix = prefix.partition("@")
-    if SUFFIX.match(suffix):
-        return f"{base}@{parse_suffix(suffix).text}"
-    return prefix
+    return normalize_prefix(prefix)
 
 
 def _parse_window(text: str) -> Suffix:

@@ -26,6 +26,13 @@ def test_a_prefix_may_end_in_any_spelling_of_a_width(node, prefix):
     assert node.get(f"/sum?prefix={prefix}&last=2").json()["total"] == 2
 
 
+@pytest.mark.parametrize("path", ["/sum?", "/counts?", "/counts?by=1&", "/counts?format=csv&"])
+def test_a_prefix_that_no_name_can_have_gets_the_advice_of_a_read(node, path):
+    response = node.get(f"{path}prefix=tokens/ann@example.org/")
+    assert response.status_code == 400
+    assert response.json() == node.get("/count/tokens/ann@example.org/gpt").json()
+
+
 def test_a_retried_deletion_keeps_later_counts_and_differs_from_a_reset(node):
     key = {"Idempotency-Key": "once"}
     node.delete("/count/views/a@1d", headers=key)
