@@ -4,7 +4,7 @@
     counter-server restore backup.db --data counts.db    while the node is stopped
     counter-server export backup.db views/
 
-To restore a cluster, stop all nodes, restore the same backup on each, and start them again. Every
+To roll back a cluster, stop all nodes, restore the same backup on each, and start them again. Every
 node then starts with the counts, so none can report ready while it is still empty.
 
 disk/backups.py copies and verifies the files. This module adds the checks around that: a backup
@@ -129,7 +129,11 @@ def restore(config: Config, source: str) -> None:
             old_file = backups.install(copy, path)
 
     print(f"restored {description}")
-    print("restore the same backup on every other node before you start any")
+    print("to repair only this node, start it with --peers, and it catches up from the others")
+    print(
+        "to roll back the cluster, which loses every write since the backup, restore the same"
+        " backup on every other node before you start any"
+    )
     if old_file is None:
         print(f"there was no {os.path.abspath(path)}, so check that this is the node's --data")
     else:

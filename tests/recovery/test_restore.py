@@ -52,6 +52,12 @@ def test_restore_replaces_the_counts_and_can_be_undone(run):
     assert count_orders("a.db") == 43
 
 
+def test_restore_says_that_restoring_every_node_is_a_rollback(run):
+    lines = run("restore backup.db --data a.db").stdout.splitlines()
+    assert lines[1].startswith("to repair only this node, start it with --peers")
+    assert lines[2].startswith("to roll back the cluster, which loses every write since the backup")
+
+
 def test_restore_reads_standard_input(run, monkeypatch):
     backup = io.TextIOWrapper(io.BytesIO(Path("backup.db").read_bytes()))
     monkeypatch.setattr(sys, "stdin", backup)
@@ -144,6 +150,7 @@ def test_damaged_backup_is_refused(run, command, damage):
         ("restore --check - --data a.db", "use another backup"),
         ("export cut.db", "use another backup"),
         ("backup new.db --data cut.db", "move it aside"),
+        ("backup new.db --data cut.db", "Only a node without peers needs a backup"),
     ],
 )
 def test_advice_for_damage_suits_the_kind_of_file(run, monkeypatch, line, advice):
