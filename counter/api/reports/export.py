@@ -39,6 +39,9 @@ BEFORE_FORMULA = re.compile(
     """,
     re.VERBOSE,
 )
+# `counter import` would drop the spaces before an unquoted name, and would take an unquoted Total
+# for the sum below a spreadsheet's table.
+MISREAD_WITHOUT_QUOTES = re.compile(r" |((grand )?totals?|sum):?$", re.IGNORECASE)
 
 
 class StartLabels(dict[int, str]):
@@ -97,11 +100,11 @@ def _format_counter(snapshot: Snapshot, starts: StartLabels, has_exact_column: b
 
 
 def _quote(name: str) -> str:
-    """Quote a counter's name if it contains a comma or a quote. Names cannot contain line breaks.
+    """Quote a counter's name if a reader could misread it. Names cannot contain line breaks.
 
     No other column needs quoting, and csv.writer would make an export three times as slow.
     """
-    if "," in name or '"' in name:
+    if "," in name or '"' in name or MISREAD_WITHOUT_QUOTES.match(name):
         return '"' + name.replace('"', '""') + '"'
     return name
 

@@ -136,3 +136,9 @@ def test_reports_cover_only_what_a_token_may_read(start_with_tokens):
     node.headers["Authorization"] = "Bearer tenant"
     assert node.get("/sum?last=7").json()["total"] == 1
     assert "b/" not in node.get("/counts?format=csv").text
+
+
+@pytest.mark.parametrize("name", [" indented", "Total", "grand total:"])
+def test_csv_quotes_a_name_that_an_import_would_misread(node, name):
+    node.post("/increments", json={name: 5})
+    assert f'\n"{name}",,5\n' in node.get("/counts?format=csv").text
