@@ -3,8 +3,10 @@
 import gc
 import socket
 import ssl
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
 
 import pytest
 from counter_client import (
@@ -14,7 +16,7 @@ from counter_client import (
 )
 from counter_client.testing import run_node
 from counter_client.transport.messages import Request
-from counter_client.transport.node import Node
+from counter_client.transport.node import Node, choose_connect_timeout
 from counter_client.transport.settings import Settings
 from scripted_node import (
     COUNTED,
@@ -46,6 +48,22 @@ def test_node_is_not_blamed_for_a_wait_that_the_deadline_cut_short(scripted_node
     with pytest.raises(MayHaveCounted):
         node.send(Request("GET", "/count/x", {"timeout": 10}), timeout=0.1)
     assert not node.has_failed_recently()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a full listen queue to drop packets")
+def test_second_address_is_used_if_the_first_drops_packets(scripted_node, connect, monkeypatch):
+    node = scripted_node(COUNTED)
+    full = socket.create_server(("127.0.0.1", 0), backlog=0)
+    with full, socket.create_connection(full.getsockname()):
+        addresses = [full.getsockname(), ("127.0.0.1", urlsplit(str(node)).port)]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", each) for each in addresses]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_: found)
+        assert connect("dual-stack", timeout=4, deadline=4).increment("x") == 7
+
+
+@pytest.mark.parametrize("timeout, expected", [(0.2, 0.2), (1.5, 1.25), (2, 1.25), (10, 5)])
+def test_connecting_may_outlast_one_lost_packet(timeout, expected):
+    assert choose_connect_timeout(timeout) == expected
 
 
 def test_closed_connection_is_replaced_silently(scripted_node, connect, caplog):
