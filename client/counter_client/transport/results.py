@@ -41,6 +41,12 @@ UNAVAILABLE_PROBLEMS = (
     OVERLOADED,
 )
 
+# A node objects to a time in the request, and gives its own time in the member `time`.
+CLOCK_PROBLEMS = ("/problems/key-too-old", "/problems/time-in-future")
+
+# The members of a problem document that the client reads, and the types that each may have.
+PROBLEM_MEMBERS = {"type": (str,), "name": (str,), "count": (int,), "time": (int, float)}
+
 EVENTS_UNSUPPORTED = "POST /events was not found; upgrade the nodes to 5.2, and check any proxy"
 
 Fields = Mapping[str, Any]
@@ -179,19 +185,33 @@ def check_response(request: Request, response: Response) -> None:
         if status == HTTPStatus.MULTI_STATUS and request.has_events:
             return
 
-    error = create_error(request, response)
+    problem = parse_problem(response)
+    error = create_error(request, response, problem)
     error.status = response.status
-    error.type = response.fields.get("type", "")
+    error.type = problem.get("type", "")
     error.detail = describe_problem(request, response)
-    error.node_time = response.fields.get("time")
+    error.node_time = problem.get("time") if error.type in CLOCK_PROBLEMS else None
     error.retry_after = parse_retry_after(response)
     raise error
 
 
-def create_error(request: Request, response: Response) -> CounterError:
+def parse_problem(response: Response) -> Fields:
+    """Return those PROBLEM_MEMBERS of an error response that the client may act on.
+
+    A gateway's own errors may use the same names for other things, such as a `time` in
+    milliseconds. So only a problem document counts, and as RFC 9457 requires in section 3.1, a
+    member of the wrong type is ignored.
+    """
+    if not response.content_type.startswith(PROBLEM_CONTENT_TYPE):
+        return {}
+    members = response.fields.items()
+    return {name: value for name, value in members if type(value) in PROBLEM_MEMBERS.get(name, ())}
+
+
+def create_error(request: Request, response: Response, problem: Fields) -> CounterError:
     """Return an exception of the right class for an unsuccessful response."""
     status = response.status
-    problem_type = response.fields.get("type")
+    problem_type = problem.get("type")
     detail = describe_problem(request, response)
 
     if status == HTTPStatus.ACCEPTED and is_from_node(response):
@@ -206,7 +226,7 @@ def create_error(request: Request, response: Response) -> CounterError:
         if response.content_type.startswith("application/"):
             return GatewayUnavailable(detail)
     if problem_type == "/problems/out-of-bounds":
-        return create_out_of_bounds(response)
+        return create_out_of_bounds(problem, detail)
     if problem_type == "/problems/peers-dead" and not request.is_write:
         return Refused(detail)
     if 300 <= status < 500 or status == HTTPStatus.INSUFFICIENT_STORAGE:
@@ -226,12 +246,10 @@ def create_not_safe_yet(response: Response) -> NotSafeYet:
     return error
 
 
-def create_out_of_bounds(response: Response) -> OutOfBounds:
-    fields = response.fields
-
-    error = OutOfBounds(f"{fields.get('name')}: {fields.get('detail')}")
-    error.name = fields.get("name", "")
-    error.count = fields.get("count", 0)
+def create_out_of_bounds(problem: Fields, detail: str) -> OutOfBounds:
+    error = OutOfBounds(f"{problem.get('name')}: {detail}")
+    error.name = problem.get("name", "")
+    error.count = problem.get("count", 0)
     return error
 
 
@@ -242,7 +260,10 @@ def is_from_node(response: Response) -> bool:
 
 def describe_problem(request: Request, response: Response) -> str:
     """Return the node's explanation, or else a status line such as "502 Bad Gateway"."""
-    problem: str = response.fields.get("detail") or f"{response.status} {response.reason}"
+    detail = response.fields.get("detail")
+    problem = (
+        detail if detail and isinstance(detail, str) else f"{response.status} {response.reason}"
+    )
     if not 400 <= response.status < 500 or response.content_type.startswith(PROBLEM_CONTENT_TYPE):
         return problem
 

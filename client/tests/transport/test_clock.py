@@ -41,3 +41,20 @@ def test_a_write_that_may_have_counted_is_not_dated_anew_for_a_fast_node(scripte
     with pytest.raises(MayHaveCounted):
         connect(node).increment("x")
     assert len({request.headers["Idempotency-Time"] for request in node.requests}) == 1
+
+
+@pytest.mark.parametrize(
+    "content_type, problem_type",
+    [("application/json", "/problems/key-too-old"), ("application/problem+json", "about:blank")],
+)
+@pytest.mark.parametrize("gateway_time", [1_799_118_000_000, "2027-01-05T03:00:00Z"])
+def test_a_gateways_time_does_not_set_the_clock(
+    scripted_node, connect, content_type, problem_type, gateway_time
+):
+    refusal = response(429, {"type": problem_type, "time": gateway_time}, content_type)
+    gateway = scripted_node(refusal, COUNTED)
+    counters = connect(gateway)
+    with pytest.raises(Refused):
+        counters.increment("x")
+    counters.increment("x")
+    assert float(gateway.requests[-1].headers["Idempotency-Time"]) < time.time() + 1
