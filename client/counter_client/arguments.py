@@ -5,6 +5,7 @@ Each function raises TypeError or ValueError with the name of the argument.
 
 import math
 import operator
+import re
 from collections.abc import Iterable
 from datetime import date
 from decimal import Decimal
@@ -15,6 +16,10 @@ from uuid import UUID
 T = TypeVar("T")
 
 MAX_ACKS = 1000  # Nodes refuse more.
+
+# What a missing value becomes as text, such as "None", "nan" or "order-undefined". Nodes refuse
+# these as idempotency keys, but see only a hash of a meter's ids.
+PLACEHOLDER = re.compile("([a-z]+[-_/:])?(undefined|null|none|nan)", re.IGNORECASE)
 
 Id = str | SupportsIndex | UUID
 
@@ -99,4 +104,11 @@ def to_id(argument: str, value: Id) -> str:
         return str(to_integer(argument, value))
     if value in ("", None):
         raise ValueError("the id is empty; give each event or payment an id of its own")
-    return str(value) if isinstance(value, UUID) else to_str(argument, cast(str, value))
+
+    text = str(value) if isinstance(value, UUID) else to_str(argument, cast(str, value))
+    if PLACEHOLDER.fullmatch(text):
+        raise ValueError(
+            f"`{argument}` is {text!r}, which looks like a missing value;"
+            " give each event or payment an id of its own"
+        )
+    return text

@@ -348,3 +348,16 @@ def test_an_application_can_mock_the_client_of_a_meter():
     counters = create_autospec(Counters, instance=True)
     counters.increment_many.return_value = {"credit/acme/balance": 5}
     assert Meter(counters, "tokens", acks=1).add_credit("1", "acme", 5, time=NOW) == 5
+
+
+@pytest.mark.parametrize("text", ["None", "nan", "NaN", "NULL", "undefined", "Order-none"])
+def test_an_id_that_looks_like_a_missing_value_is_refused(text):
+    meter = Meter(Mock(), "tokens", acks=1)
+    for write in meter.record, meter.add_credit, meter.spend_credit:
+        with pytest.raises(ValueError, match="looks like a missing value"):
+            write(text, "acme", 1, time=NOW)
+
+
+@pytest.mark.parametrize("text", ["nancy", "null-1", "banan", "7-none"])
+def test_an_id_may_contain_the_word_for_a_missing_value(meter, text):
+    assert meter.record(text, "acme", 1, time=NOW, dimensions={"model": "small"}).total == 1
