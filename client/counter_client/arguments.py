@@ -3,6 +3,7 @@
 Each function raises TypeError or ValueError with the name of the argument.
 """
 
+import inspect
 import math
 import operator
 import re
@@ -20,6 +21,8 @@ MAX_ACKS = 1000  # Nodes refuse more.
 # What a missing value becomes as text, such as "None", "nan" or "order-undefined". Nodes refuse
 # these as idempotency keys, but see only a hash of a meter's ids.
 PLACEHOLDER = re.compile("([a-z]+[-_/:])?(undefined|null|none|nan)", re.IGNORECASE)
+
+USED_UP = "`{argument}` has been used up; pass a list, so that the call can be repeated"
 
 Id = str | SupportsIndex | UUID
 
@@ -82,9 +85,12 @@ def to_acks(value: int) -> int:
 
 
 def to_list(argument: str, values: Iterable[T]) -> list[T]:
-    """Return any iterable other than str and bytes as a list."""
+    """Return any iterable as a list, except for str, bytes and an exhausted generator."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise TypeError(f"`{argument}` must be a list, not {values!r}")
+    # A call that is repeated with the same generator would otherwise succeed, and send nothing.
+    if inspect.isgenerator(values) and inspect.getgeneratorstate(values) == inspect.GEN_CLOSED:
+        raise ValueError(USED_UP.format(argument=argument))
     return list(values)
 
 

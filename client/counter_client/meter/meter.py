@@ -8,12 +8,14 @@ naming.py lists those counters.
 
 import logging
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import SupportsIndex
 
 from ..arguments import (
+    USED_UP,
     Id,
     require_type,
     to_acks,
@@ -41,6 +43,7 @@ from .usage import UsageKey, read_active_users, read_late_usage, read_usage
 log = logging.getLogger("counter_client")
 
 VALID_NAME = re.compile(r"\w[\w.-]*")
+MAX_FAILED_ITERATORS = 1000
 
 # For these problem types, the node's error message is replaced with advice in the meter's terms.
 ADVICE_BY_PROBLEM = {
@@ -118,6 +121,9 @@ class Meter:
         self._schema = naming.Schema(name, list(dimensions), period)
         self._max_age = max_age
         self._write_options = WriteOptions(acks=to_acks(to_integer("acks", acks)), durable=durable)
+        # The iterators that failed calls of record_many() have used up. Unlike a generator, one
+        # such as map() cannot tell whether it is exhausted or has always been empty.
+        self._failed_iterators: deque[object] = deque(maxlen=MAX_FAILED_ITERATORS)
 
     def record(
         self,
@@ -190,8 +196,21 @@ class Meter:
             EventsRefused: Some events are invalid or were refused, and the error lists them. All
                 others have been recorded. If the recorded ones are not yet replicated or saved,
                 the call raises `MayHaveCounted` instead.
+            ValueError: `events` is an exhausted generator, or an iterator that a failed call has
+                used up.
         """
-        events = to_list("events", events)
+        event_list = to_list("events", events)
+        if not event_list and isinstance(events, Iterator) and events in self._failed_iterators:
+            raise ValueError(USED_UP.format(argument="events"))
+
+        try:
+            return self._record_list(event_list)
+        except CounterError:
+            if isinstance(events, Iterator):
+                self._failed_iterators.append(events)
+            raise
+
+    def _record_list(self, events: list[Event]) -> list[Recorded]:
         for event in events:
             require_type("events", event, Event)
 

@@ -20,7 +20,7 @@ from counter_client import (
 )
 from counter_client.aio import AsyncCounters, AsyncMeter
 from counter_client.meter.bulk import MAX_EVENTS
-from scripted_node import GENEROUS_TIMEOUTS, response
+from scripted_node import DEAD_NODE, GENEROUS_TIMEOUTS, response
 
 NOW = datetime.now(timezone.utc)
 
@@ -196,3 +196,19 @@ def test_an_event_that_the_second_node_refuses_may_have_counted_at_the_first(
     with pytest.raises(EventsRefused) as caught:
         Meter(connect(*nodes), "calls").record_many(new_events(1))
     assert type(caught.value.refused[0].error) is expected
+
+
+@pytest.mark.parametrize(
+    "make_iterator",
+    [lambda events: (event for event in events), lambda events: map(replace, events), iter],
+    ids=["generator", "map", "iter"],
+)
+def test_a_retry_with_a_used_up_iterator_is_refused(connect, one_round, make_iterator):
+    meter = Meter(connect(DEAD_NODE), "calls")
+    assert meter.record_many(make_iterator([])) == []
+
+    events = make_iterator(new_events(3))
+    with pytest.raises(Unreachable):
+        meter.record_many(events)
+    with pytest.raises(ValueError, match="`events` has been used up; pass a list"):
+        meter.record_many(events)
