@@ -29,12 +29,14 @@ class IdempotencyKey:
         pinned_clock_offset: None until an attempt may have been counted, and then that attempt's
             clock offset. Retries reuse this offset so that their Idempotency-Time stays the same.
             With a later time, a node could accept a retry after forgetting its key, and count it.
+        was_replayed: Whether a node has answered that it had already counted this key's write.
     """
 
     text: str
     ttl: float | None
     first_sent_at: float
     pinned_clock_offset: float | None = None
+    was_replayed: bool = False
 
     def __str__(self) -> str:
         return self.text

@@ -1,12 +1,13 @@
 """A meter's events: what the caller passes, what is written, and what the caller gets back."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
 from typing import SupportsIndex
 
 from ..arguments import Id, require_time, require_type, to_amount, to_id
 from ..errors import CounterError
+from ..transport.results import Counted
 from ..values import Time
 from . import naming
 
@@ -43,11 +44,15 @@ class Recorded:
             recorded with another `period` is not included.
         balance: The customer's credit. A negative balance is a debt.
         crossed: The thresholds to notify the customer of, lowest first.
+        replayed: The event had already been recorded, so it has added nothing this time, even if
+            its usage has been deleted since. That includes an attempt within the same call whose
+            response was lost. Two results are equal if they differ only in this.
     """
 
     total: int
     balance: int
     crossed: list[int]
+    replayed: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)
@@ -97,9 +102,10 @@ class Batch:
     total_name: str
     balance_name: str
 
-    def to_result(self, counts: Mapping[str, int]) -> Recorded:
-        """Return the event's result, given the counts in a node's response."""
-        return Recorded(counts[self.total_name], counts[self.balance_name], crossed=[])
+    def to_result(self, counted: Counted) -> Recorded:
+        """Return the event's result, given a node's response."""
+        total, balance = counted.counts[self.total_name], counted.counts[self.balance_name]
+        return Recorded(total, balance, crossed=[], replayed=counted.replayed)
 
 
 def build_batch(schema: naming.Schema, event: Event) -> Batch:

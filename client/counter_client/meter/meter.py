@@ -27,6 +27,7 @@ from ..arguments import (
 )
 from ..client import Counters
 from ..errors import CounterError, NotCounted
+from ..transport.results import Counted
 from ..values import Bounded, Time, WriteOptions
 from . import bulk, naming, spellings
 from .events import (
@@ -175,8 +176,8 @@ class Meter:
             to_integer("thresholds", each) for each in to_list("thresholds", thresholds)
         }
 
-        counts = self._write_once(batch.amounts, key=batch.key, time=time, at=batch.at)
-        result = batch.to_result(counts)
+        counted = self._write_once(batch.amounts, key=batch.key, time=time, at=batch.at)
+        result = batch.to_result(counted)
         reached = {threshold for threshold in checked_thresholds if threshold <= result.total}
         markers = {each: self._schema.marker_name(customer, each) for each in reached}
         crossed = claim_thresholds(self._counters, markers, batch.at, self._write_options)
@@ -314,7 +315,7 @@ class Meter:
         name = naming.balance_name(customer)
         key = naming.create_key("credit", customer, to_id("payment_id", payment_id))
         batch = {name: to_amount("amount", amount)}
-        return self._write_once(batch, key=key, time=time, strict=strict)[name]
+        return self._write_once(batch, key=key, time=time, strict=strict).counts[name]
 
     def spend_credit(
         self, order_id: Id, customer: str, cost: SupportsIndex, *, time: datetime
@@ -343,7 +344,7 @@ class Meter:
         )
         spellings.require_no_other_spelling(self._counters, "credit", customer)
         batch = {name: Bounded(amount=-cost, min=0)}
-        return self._write_once(batch, key=key, time=time, strict=True)[name]
+        return self._write_once(batch, key=key, time=time, strict=True).counts[name]
 
     def balance(self, customer: str, *, fresh: bool = False) -> int:
         """Return a customer's credit, which all meters share. A negative balance is a debt.
@@ -388,21 +389,22 @@ class Meter:
         time: datetime,
         at: Time | None = None,
         strict: bool = False,
-    ) -> dict[str, int]:
+    ) -> Counted:
         """Apply a batch at most once, and return the new counts.
 
         The idempotency key is dated with the event's `time`, and has `max_age` as its TTL. So a
         duplicate is either recognized or, once its key has been forgotten, refused as too old.
         """
         require_aware_time(time)
-        options = self._write_options | WriteOptions(
-            key=key, key_ttl=self._max_age.total_seconds(), key_time=time, strict=strict
-        )
+        key_ttl = self._max_age.total_seconds()
+        dated_key = self._counters._create_key(key, ttl=key_ttl, first_sent_at=time)
+        options = self._write_options | WriteOptions(key=dated_key, strict=strict)
         try:
-            return self._counters.increment_many(batch, at=at, **options)
+            counts = self._counters.increment_many(batch, at=at, **options)
         except CounterError as error:
             self._add_advice(error)
             raise
+        return Counted(counts, dated_key.was_replayed)
 
     def _add_advice(self, error: CounterError) -> None:
         """Replace an error's message, if the meter has better advice than the node."""

@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refused, Unreachable
 from ..names import is_unique, unescape_formulas
@@ -50,7 +50,16 @@ PROBLEM_MEMBERS = {"type": (str,), "name": (str,), "count": (int,), "time": (int
 EVENTS_UNSUPPORTED = "POST /events was not found; upgrade the nodes to 5.2, and check any proxy"
 
 Fields = Mapping[str, Any]
-Outcome = dict[str, int] | CounterError  # An event's new counts by name, or its error.
+
+
+class Counted(NamedTuple):
+    """The new counts by name after a batch, and whether the batch had already been counted."""
+
+    counts: dict[str, int]
+    replayed: bool
+
+
+Outcome = Counted | CounterError  # What has become of one event.
 
 
 # Return values
@@ -81,10 +90,13 @@ def parse_receipt(response: Response, rows: list[AnyRow]) -> Receipt:
 
 def parse_outcomes(request: Request, response: Response) -> list[Outcome]:
     """Return the new counts or the error of each event in a response to POST /events."""
-    return [
-        fields["counts"] if fields["status"] == HTTPStatus.OK else _refuse_event(request, fields)
-        for fields in response.fields["events"]
-    ]
+    outcomes: list[Outcome] = []
+    for fields in response.fields["events"]:
+        if fields["status"] == HTTPStatus.OK:
+            outcomes.append(Counted(fields["counts"], fields.get("replayed", False)))
+        else:
+            outcomes.append(_refuse_event(request, fields))
+    return outcomes
 
 
 def _refuse_event(request: Request, fields: Fields) -> CounterError:

@@ -212,3 +212,14 @@ def test_a_retry_with_a_used_up_iterator_is_refused(connect, one_round, make_ite
         meter.record_many(events)
     with pytest.raises(ValueError, match="`events` has been used up; pass a list"):
         meter.record_many(events)
+
+
+def test_a_result_says_that_an_erased_event_was_not_recorded_again(meter, customer):
+    first, second = new_events(2, customer)
+    assert not meter.record(first.event_id, customer, 1, time=NOW).replayed
+    assert [result.replayed for result in meter.record_many([first, second])] == [True, False]
+
+    meter.erase_customer(customer)
+    assert meter.record(second.event_id, customer, 1, time=NOW).replayed
+    assert [result.replayed for result in meter.record_many([first, second])] == [True, True]
+    assert meter.usage(customer, at=NOW) == {}
