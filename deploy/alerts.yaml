@@ -34,6 +34,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} peers, but more nodes are running."
 
+      # A dead peer may only be cut off, and a restart could then lose the only copy of its counts.
       # A node that is replaced at a new address is no longer scraped, so only its peers miss it.
       - alert: CounterPeerDead
         expr: max by (job, address) (counter_peer_dead_seconds) > 600
@@ -41,7 +42,8 @@ groups:
         annotations:
           summary: >-
             {{ $labels.address }} is dead, which blocks fresh reads and erasure.
-            Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
+            Restart {{ $labels.address }} if it is down; if it has been replaced or is gone for good,
+            run `counter forget {{ $labels.address }}`.
 
       # A dead node is urgent if requests need it. Those get 504, or 202 if they lack a copy.
       # A series begins with its first error, which rate() alone would miss.
@@ -56,16 +58,17 @@ groups:
         annotations:
           summary: >-
             Requests are failing because {{ $labels.address }} is dead.
-            Restart it, or if it is gone for good, run `counter forget {{ $labels.address }}`.
+            Restart {{ $labels.address }} if it is down; if it has been replaced or is gone for good,
+            run `counter forget {{ $labels.address }}`.
 
       # The number falls whenever the peer confirms anything. A retired peer's samples stay in
-      # the range, so also require a current sample, or a recent one if the scrape has failed.
+      # the range, so also require a recent sample. It need not be current, because the series has
+      # a gap whenever a scrape fails or the peer is briefly dead.
       - alert: CounterIncrementsUnconfirmed
         expr: >
           min_over_time(counter_peer_unconfirmed_increments[5m]) > 0
           and resets(counter_peer_unconfirmed_increments[5m]) == 0
-          and (counter_peer_unconfirmed_increments
-          or (last_over_time(counter_peer_unconfirmed_increments[2m]) and on (job, instance) up == 0))
+          and last_over_time(counter_peer_unconfirmed_increments[2m])
         for: 5m
         labels: {severity: warning}
         annotations:
