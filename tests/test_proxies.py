@@ -97,9 +97,10 @@ def prepare_caddy(config, folder):
 
 
 def prepare_apache(config, folder):
-    lines = ["ServerName localhost", "PidFile pid", "ErrorLog errors", "User nobody", config]
+    paths = ["DefaultRuntimeDir .", "PidFile pid", "ErrorLog errors"]
     modules = [f"LoadModule {m}_module /usr/lib/apache2/modules/mod_{m}.so" for m in APACHE_MODULES]
-    (folder / "config").write_text("\n".join(modules + lines))
+    lines = [*modules, *paths, "ServerName localhost", "User nobody", config]
+    (folder / "config").write_text("\n".join(lines))
     # Apache stops by signalling its whole process group, so it needs a group of its own.
     return ["apache2", "-d", folder, "-f", "config", "-D", "NO_DETACH"]
 
@@ -126,8 +127,8 @@ def start_proxy(recipe, tmp_path):
             config = (config or read_recipe(recipe)).replace("8000", str(port))
             for placeholder, address in enumerate(addresses, start=8080):
                 config = config.replace(f"127.0.0.1:{placeholder}", address)
-            command = PREPARE[recipe](config, tmp_path)
-            require_program(command[0])
+            name, *arguments = PREPARE[recipe](config, tmp_path)
+            command = [require_program(name, f"/usr/sbin/{name}"), *arguments]  # Not on every PATH.
             environment = os.environ | {"HOME": str(tmp_path)}  # where Caddy saves its state
             process = stack.enter_context(subprocess.Popen(command, env=environment))
             stack.callback(process.terminate)
