@@ -202,7 +202,7 @@ class StrictWrites:
         if suspects := [peer for peer in needed if self._peers.has_address_conflict(peer)]:
             return _timeout_error(suspects[0].address, barriers.ADDRESS_CONFLICT_ADVICE)
         suspects = [peer for peer in needed if not peer.is_reachable] or needed
-        advice = "retry; if a node stays unreachable, restart it, or forget it once it is dead"
+        advice = "retry; restart a node that is down, or forget it if it is gone for good"
         return _timeout_error(", ".join(peer.address for peer in suspects) or "the lock", advice)
 
     def _list_needed_peers(self, token: MutexToken) -> list[Peer]:
