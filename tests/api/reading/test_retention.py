@@ -132,3 +132,9 @@ def test_last_all_begins_after_the_deleted_windows(expired_data, start_node):
 @pytest.mark.parametrize("path", ["/count/views@1d:400", "/sum?prefix=views@1d:400"])
 def test_a_malformed_suffix_is_refused(node, path):
     assert "@ is reserved" in node.get(path).json()["detail"]
+
+
+def test_only_a_window_that_was_never_deleted_gets_advice_about_keep(expired_data, start_node):
+    node = wait_until_ready(start_node(data=expired_data, keep=["@1d=400"]))
+    assert "deleted for good" in node.post("/increment/a@1d?at=2026-10-07").json()["detail"]
+    assert "--keep" in node.post("/increment/a@1h?at=2026-10-07T00:00:00Z").json()["detail"]
