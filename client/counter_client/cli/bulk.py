@@ -1,35 +1,61 @@
-"""Lets a command with many writes notice that a node's crash has lost some of them.
+"""Makes sure that the writes of an import or a deletion survive a node's crash.
 
 A node responds before it has replicated or saved a write, so a crash can lose its latest writes.
-The client then goes on at another node, or at the restarted one, and no request fails.
+Waiting for a copy of each write would be slow, so a command waits only once, at its end. It sends a
+*barrier*: a write of 0, which changes nothing, and which waits for a second node or the data file.
+A node replicates and saves everything that it has at once, so that covers the earlier writes too.
 
-But a write's id consists of a *writer id* and a sequence number, and no node continues the writer
-id of a crashed node. So a crash shows as a change of writer id. After such a change, the command
-ends with a read that waits for each writer's last write, which never arrives before earlier ones.
+A node may also crash in the middle of the command. The client then goes on at another node, or at
+the restarted one, and no request fails. But a write's id consists of a *writer id* and a sequence
+number, and no node continues the writer id of a crashed node. So after a change of writer id, the
+command also waits for each writer's last write, which never arrives before earlier ones.
 
 The command does not repeat lost writes by itself, because that could erase newer counts.
 """
 
-from typing import Any
+import signal
+import time
+from typing import Any, NamedTuple
+
+import click
 
 from ..client import Counters
-from ..errors import CounterError
-from ..transport.messages import Request, Response
-from .base import Command
+from ..errors import CounterError, NotSafeYet, Refused
+from ..keys import generate_key
+from ..names import strip_window
+from ..transport.messages import Request
+from ..transport.results import Fields
+from ..values import Row
+from .base import KEY_TTL_S, Command
 from .output import ExitStatus, advise_retry, fail, show_progress, warn
+
+TOKEN_MISSING = "/problems/token-missing"
+
+
+class NodeStatus(NamedTuple):
+    """Where a node could put a second copy of its writes.
+
+    Attributes:
+        has_peers: The node is part of a cluster.
+        reaches_peer: Some peer is responding. None if the node does not tell this caller.
+        has_data_file: The node runs with --data.
+    """
+
+    has_peers: bool
+    reaches_peer: bool | None
+    has_data_file: bool
 
 
 class BulkClient(Counters):
-    """A client that remembers enough about its writes to check them later. Not thread-safe."""
+    """A client that remembers enough about its writes to confirm them later. Not thread-safe."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.last_ids: dict[str, str] = {}  # The id of the last write, by writer id.
-        self.written_name: str | None = None  # The check needs a counter that the token may read.
+        self.written_name: str | None = None  # A plain name that the token may read and write.
+        self._on_write = self._remember
 
-    def _write(self, request: Request, **options: Any) -> Response:
-        response = super()._write(request, **options)
-        fields = response.fields
+    def _remember(self, fields: Fields) -> None:
         if write_id := fields.get("id"):  # A dry run has no id.
             # In 2b36a8a0-8ad1-82a0-8000-000000000007, the last two groups are the sequence number.
             # Keep the highest, since a replayed write has the id of its first attempt.
@@ -37,31 +63,124 @@ class BulkClient(Counters):
             self.last_ids[writer] = max(write_id, self.last_ids.get(writer, ""))
             # A deletion has a `name`. A batch has `counts`, which omits any rejected rows.
             names = [fields["name"]] if "name" in fields else fields["counts"]
-            self.written_name = next(iter(names), self.written_name)
-        return response
+            self.written_name = next(map(strip_window, names), self.written_name)
+
+    def read_write_prefixes(self) -> list[str]:
+        """Return the prefixes that the token may write, or [] for an anonymous caller."""
+        permissions = self._read_with_token("/permissions")
+        return permissions["write"] if permissions else []
+
+    def read_node_status(self) -> NodeStatus:
+        """Describe the node to which requests currently go."""
+        if status := self._read_with_token("/peers"):
+            peers = status["peers"]
+            return NodeStatus(
+                has_peers=bool(peers),
+                reaches_peer=any(peer["reachable"] for peer in peers),
+                has_data_file=status["self"]["data"] is not None,
+            )
+        ready = self._read(Request("GET", "/readyz")).fields
+        return NodeStatus(not ready["alone"], reaches_peer=None, has_data_file="data" in ready)
+
+    def _read_with_token(self, path: str) -> Fields | None:
+        """Return the response to a GET, or None if the nodes have tokens and we have sent none."""
+        try:
+            return self._read(Request("GET", path)).fields
+        except Refused as error:
+            if error.type != TOKEN_MISSING:
+                raise
+            return None
 
 
 class BulkCommand(Command):
-    """A subcommand that makes many writes, and then calls `fail_if_writes_were_lost`."""
+    """A subcommand that may make many writes, and then calls `confirm_writes`."""
 
     client_class = BulkClient
 
-
-def fail_if_writes_were_lost(counters: BulkClient, remedy: str) -> None:
-    """Exit with 75 if a write may be lost. `remedy` is like "run the command again"."""
-    if len(counters.last_ids) < 2 or counters.written_name is None:
-        return
-
-    advice = f"to make sure that nothing is missing, {remedy}"
-    with advise_retry(advice), show_progress("Checking the writes"):
+    def run(self, ctx: click.Context) -> None:
+        """Treat SIGTERM like Ctrl-C, so that the subcommand says how to finish its work."""
+        previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
-            # count() would put the name in the path, where some proxies refuse an encoded slash.
-            counters.count_many([counters.written_name], after=",".join(counters.last_ids.values()))
+            super().run(ctx)
+        finally:
+            signal.signal(signal.SIGTERM, previous_handler)
+
+
+def confirm_writes(counters: BulkClient, remedy: str) -> None:
+    """Exit with 75 if a write may be lost. `remedy` is like "run the same command again"."""
+    advice = f"to make sure that nothing is missing, {remedy}"
+    with advise_retry(advice), show_progress("Waiting until the writes are safe"):
+        try:
+            # A run that has found nothing left to write needs the barrier too. The run before it
+            # may have failed right here, and left its writes in the memory of a single node.
+            name = counters.written_name or find_writable_name(counters)
+            if name is None:
+                return
+            is_safe = wait_for_copy(counters, name)
+            if len(counters.last_ids) > 1:
+                # A barrier covers only what its node has. So have the node fetch the writes that
+                # went elsewhere, and check once more in case the second barrier fails over.
+                wait_for_all_writers(counters, name)
+                is_safe = wait_for_copy(counters, name)
+                wait_for_all_writers(counters, name)
         except CounterError as error:
-            if error.type == "/problems/token-missing":  # Anonymous callers may not use `after`.
+            if error.type == TOKEN_MISSING:  # Anonymous callers may not use `after`.
                 warn(f"cannot check the writes without a token; if a node has crashed, {remedy}")
                 return
-            problem = f"all writes were accepted, but checking them failed: {error}"
+            problem = f"all writes were accepted, but confirming them failed: {error}"
             if error.type == "/problems/not-arrived":
                 problem = "some writes cannot be found; a node may have crashed and lost them"
             fail(ExitStatus.MAY_HAVE_COUNTED, problem, advice)
+
+    if not is_safe:
+        warn("the node reaches no peer and has no data file, so a crash now would lose the writes")
+
+
+def find_writable_name(counters: BulkClient) -> str | None:
+    prefixes = counters.read_write_prefixes()
+    return f"{prefixes[0]}barrier" if prefixes else None
+
+
+def wait_for_all_writers(counters: BulkClient, name: str) -> None:
+    """Wait until a node has all of the command's writes. `name` is any readable counter."""
+    # count() would put the name in the path, which a proxy may refuse or rewrite.
+    counters.count_many([name], after=",".join(counters.last_ids.values()))
+
+
+def wait_for_copy(counters: BulkClient, name: str) -> bool:
+    """Wait until everything that a node has is on a second node, or else in its data file.
+
+    Args:
+        counters: The client, whose deadline limits each of the two waits.
+        name: Any plain name that the token may write. No counter is created or changed.
+
+    Returns:
+        False if the node has peers, but reaches none of them and has no data file.
+
+    Raises:
+        NotSafeYet: A reachable peer or the data file has not confirmed its copy in time.
+    """
+    # A request waits only for about a second. With a key, each repeat waits for the same barrier.
+    key = generate_key(KEY_TTL_S)
+
+    def send_barrier(**concern: Any) -> bool:
+        return counters.write_rows([Row(name, None, 0)], key=key, **concern).confirmed
+
+    node = counters.read_node_status()
+    ends_at = time.monotonic() + counters.deadline
+    while node.has_peers and node.reaches_peer is not False:
+        if send_barrier(acks=2):
+            return True
+        node = counters.read_node_status()  # The peer may have died meanwhile.
+        if time.monotonic() > ends_at:
+            break
+
+    if node.has_data_file:
+        ends_at = time.monotonic() + counters.deadline
+        while not send_barrier(durable=True):
+            if time.monotonic() > ends_at:
+                raise NotSafeYet("the node has not saved its data file; see `counter status`")
+        return True
+    if node.reaches_peer:
+        raise NotSafeYet("no second node has confirmed a copy; see `counter status`")
+    return not node.has_peers

@@ -1,15 +1,18 @@
-"""`import`, `import-log` and `delete --prefix`, when a node crashes between two of their writes."""
+"""`import`, `import-log` and `delete`, when a node crashes during them or just afterwards."""
 
 import contextlib
 import itertools
+import json
 import sqlite3
+from unittest.mock import Mock
 
 import pytest
 from counter_client import Counters
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
-from log_lines import log_line
-from scripted_node import COUNTED, response
+from import_options import add, advised
+from log_lines import day, log_line
+from scripted_node import COUNTED, INCREMENT_ID, response
 
 from tests.helpers import write_private
 from tests.test_proxies import find_free_port
@@ -22,6 +25,12 @@ def copy_database(source, target):
     with contextlib.closing(sqlite3.connect(source, timeout=60)) as reader:
         with contextlib.closing(sqlite3.connect(target)) as writer:
             reader.backup(writer)
+
+
+def changes_counts(request):
+    """Return False for a dry run, and for the writes of 0 that tie a key or wait for a copy."""
+    is_write_of_zero = request.body and list(json.loads(request.body).values()) == [0]
+    return not (request.query.get("dry_run") or is_write_of_zero)
 
 
 class CrashingNode:
@@ -49,7 +58,7 @@ class CrashingNode:
         next_number = itertools.count(1)
 
         def write_between_crashes(counters, request, **options):
-            if request.query.get("dry_run"):
+            if not changes_counts(request):
                 return write(counters, request, **options)
             number = next(next_number)
             if number - 1 in numbers:
@@ -80,31 +89,25 @@ def node(run, tmp_path, monkeypatch, one_round):
     node.kill()
 
 
-@pytest.mark.parametrize(
-    "options, advice, advised_options",
-    [
-        ([], "run the command with --add, within a day", ["--add"]),
-        (["--add"], "run the command with --add, within a day", ["--add"]),
-        (["--set"], "run the command again", ["--set"]),
-    ],
-)
-def test_import_notices_a_lost_batch(run, load, node, options, advice, advised_options):
+@pytest.mark.parametrize("options", [[], add(), ["--set"]])
+def test_import_notices_a_lost_batch(run, load, node, options):
     node.start()
     node.crash_after(2)
     status, output, errors = load(*ROWS, options=options)
     assert (status, output) == (75, "")
-    assert LOSS in errors and advice in errors
+    assert LOSS in errors and "run the same command" in errors
     assert run("sum", "shop/").stdout == "1500\n", "the command must not repeat a write by itself"
 
-    assert load(*ROWS, options=advised_options).status == 0
+    assert load(*ROWS, options=options or advised(errors)).status == 0
     assert run("sum", "shop/").stdout == "2500\n"
 
 
 def test_import_notices_the_losses_of_two_crashes(run, load, node):
     node.start()
     node.crash_after(1, 2)
-    assert load(*ROWS).status == 75
-    assert load(*ROWS, options=["--add"]).status == 0
+    status, _, errors = load(*ROWS)
+    assert status == 75
+    assert load(*ROWS, options=advised(errors)).status == 0
     assert run("sum", "shop/").stdout == "2500\n"
 
 
@@ -146,23 +149,105 @@ def test_only_a_loss_fails_an_import_that_ends_in_skipped_rows(
 def test_an_anonymous_caller_is_warned_that_the_writes_cannot_be_checked(load, node, tmp_path):
     node.start("--token-file", write_private(tmp_path / "tokens", "write - shop/"))
     node.crash_after(1, loses_write=False)
-    status, output, errors = load(*ROWS, options=["--add"])
+    status, output, errors = load(*ROWS, options=add())
     assert (status, output) == (0, "rows imported: 2,500\n")
-    assert "without a token" in errors
+    assert "cannot check the writes without a token" in errors
+
+
+@pytest.mark.parametrize(
+    "command, total",
+    [("import", "12"), ("import-log", "6"), ("delete --prefix views/ -y", "0"), ("delete", "0")],
+)
+def test_the_writes_survive_a_crash_just_after_the_command(
+    run, node, connect, tmp_path, command, total
+):
+    node.start()
+    connect(node.url).increment("views/old@1d", 5, durable=True)
+    (tmp_path / "rows.csv").write_text(f"views/new@1d,{day(1)},7\n")
+    (tmp_path / "access.log").write_text(log_line())
+    arguments = {
+        "import": [tmp_path / "rows.csv"],
+        "import-log": [tmp_path / "access.log"],
+        "delete": ["views/old@1d"],
+    }
+    assert run(*command.split(), *arguments.get(command, [])).status == 0
+
+    node.kill()
+    node.start()
+    assert run("sum", "views/", "--last", 7).stdout == f"{total}\n"
+
+
+def test_a_second_node_has_the_rows_when_an_import_ends(load, connect, shared_cluster):
+    lines = [f"copied/{number},1" for number in range(2500)]
+    assert load(*lines, options=["--servers", shared_cluster[0]]).status == 0
+    assert 2500 in [connect(url).sum("copied/").total for url in shared_cluster[1:]]
+
+
+# The barrier, at a scripted node. Each script starts with the response to a deletion.
+
+BARRIER = {"id": INCREMENT_ID, "counts": {"x": 0}}
+CONFIRMED = response(200, BARRIER)
+LATE = response(202, BARRIER)
+
+
+def status_of_node(*reachable, has_data_file=False):
+    peers = [{"reachable": each} for each in reachable]
+    return response(
+        200, {"self": {"data": {"ok": True} if has_data_file else None}, "peers": peers}
+    )
+
+
+def list_barriers(node):
+    """Return what each barrier has waited for."""
+    lines = [request.line for request in node.requests if request.line.startswith("POST")]
+    return ["peer" if "acks=2" in line else "disk" for line in lines]
+
+
+def test_the_data_file_stands_in_for_a_peer_that_dies_meanwhile(run, scripted_node):
+    before, after = (status_of_node(each, has_data_file=True) for each in (True, False))
+    node = scripted_node(COUNTED, before, LATE, before, LATE, after, CONFIRMED)
+    assert run("delete", "x", "--servers", node) == (0, "", "")
+    assert list_barriers(node) == ["peer", "peer", "disk"]
+
+
+def test_a_node_with_neither_a_live_peer_nor_a_data_file_gets_a_warning(run, scripted_node):
+    node = scripted_node(COUNTED, status_of_node(True), LATE, status_of_node(False))
+    status, _, errors = run("delete", "x", "--servers", node)
+    assert (status, "a crash now would lose the writes" in errors) == (0, True)
+
+
+def test_a_standalone_node_in_memory_has_nothing_to_wait_for(run, scripted_node):
+    node = scripted_node(COUNTED, status_of_node())
+    assert run("delete", "x", "--servers", node) == (0, "", "")
+    assert list_barriers(node) == []
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    """Make each wait for a copy end after its first request."""
+    clock = Mock(monotonic=itertools.count(step=1000).__next__)
+    monkeypatch.setattr("counter_client.cli.bulk.time", clock)
+
+
+@pytest.mark.parametrize(
+    "status, problem",
+    [(status_of_node(True), "no second node"), (status_of_node(has_data_file=True), "not saved")],
+)
+def test_a_copy_that_never_comes_fails_the_command(run, scripted_node, impatient, status, problem):
+    result = run("delete", "x", "--servers", scripted_node(COUNTED, status, LATE, status))
+    assert (result.status, problem in result.stderr) == (75, True)
+
+
+def test_a_rerun_with_nothing_left_to_delete_still_waits(run, scripted_node, impatient):
+    """The first run may have failed in its wait, and left the deletions in one node's memory."""
+    listing = response(200, {"counts": {}, "next": None})
+    permissions = response(200, {"write": ["x/"]})
+    node = scripted_node(listing, permissions, status_of_node(has_data_file=True), LATE)
+    assert run("delete", "--prefix", "x/", "--yes", "--servers", node).status == 75
 
 
 def test_a_check_that_fails_for_another_reason_gives_that_reason(run, scripted_node):
-    listing = response(200, {"counts": {"a": 1, "b": 1}, "next": None})
-    by_another_writer = response(200, {"id": "6e58ed26-0d24-8a5f-8000-000000000002", "name": "b"})
-    node = scripted_node(listing, COUNTED, by_another_writer, response(404))
-    status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", node)
+    node = scripted_node(COUNTED, response(404))
+    status, _, errors = run("delete", "x", "--servers", node)
     assert status == 75
-    assert "checking them failed: a reason" in errors and "run the command again" in errors
-    assert node.requests[-1].line.startswith("GET /counts?name=b&")
-
-
-def test_writes_under_one_writer_id_are_not_checked(run, scripted_node):
-    listing = response(200, {"counts": {"a": 1, "b": 1}, "next": None})
-    node = scripted_node(listing, COUNTED)
-    assert run("delete", "--prefix", "x", "--yes", "--servers", node).status == 0
-    assert [request.line.split()[0] for request in node.requests] == ["GET", "DELETE", "DELETE"]
+    assert "confirming them failed: a reason" in errors and "run the same command again" in errors

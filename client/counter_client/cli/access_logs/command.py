@@ -21,19 +21,20 @@ import click
 from ...client import Counters
 from ...values import AnyRow, Row, batches
 from ..base import main
-from ..bulk import BulkClient, BulkCommand, fail_if_writes_were_lost
+from ..bulk import BulkClient, BulkCommand, confirm_writes
+from ..importer.rejections import fail_on_new_rejections
 from ..output import (
     NOTHING_IMPORTED,
     ExitStatus,
     advise_retry,
     discard_if_unwritable,
+    exit_if_out_of_memory,
     fail,
     print_counts,
     print_write_result,
     show_progress,
     warn,
 )
-from ..rejections import fail_on_new_rejections
 from ..transfer import check_batch, send_batch
 from .formats import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
@@ -101,7 +102,7 @@ def import_log(
         click.echo(f"days to import: {len(days):,}\n{skipped}")
     else:
         write_days(counters, days, tally.days, stored)
-        fail_if_writes_were_lost(counters, "run the command again")
+        confirm_writes(counters, "run the same command again")
         print_write_result(f"days imported: {len(days):,}\n{skipped}")
 
 
@@ -128,7 +129,8 @@ def split_lists(values: tuple[str, ...]) -> list[str]:
 def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) -> LogTally:
     """Add up the logs. Exit if they have no views, or cover several hosts without --site."""
     tally = LogTally(site, RetainedDays(counters))
-    with contextlib.closing(read_logs(paths)) as lines:  # Closing it erases its progress bar.
+    # Closing the generator erases its progress bar.
+    with exit_if_out_of_memory(), contextlib.closing(read_logs(paths)) as lines:
         for line in lines:
             tally.add_line(line)
 

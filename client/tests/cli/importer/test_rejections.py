@@ -3,7 +3,9 @@
 import pytest
 from counter_client import Counters
 from counter_client.testing import run_node
+from import_options import add, advised
 from log_lines import day
+from scripted_node import response
 
 from tests.helpers import Client, wait_until
 
@@ -23,10 +25,10 @@ def test_a_corrected_file_of_events_wipes_no_counts(run, load, options):
     status, _, errors = load(*lines, options=options)
     assert (status, "--skip-rejected" in errors) == (1, False)
     assert "rows rejected: 46" in errors
-    assert "use --add with a file of only the differences" in errors
+    assert "add a file of only the differences" in errors
     assert run("get", "sales@1d", "--last", 7).stdout == "480\n"
 
-    load(lines[4].replace(",11", ",1"), options=["--add"])
+    load(lines[4].replace(",11", ",1"), options=add())
     assert run("get", "sales@1d", "--last", 7).stdout == "481\n"
 
 
@@ -50,7 +52,7 @@ def test_a_shared_window_is_found_across_batches_before_any_write(run, load, ski
     [
         "a@1d,2001-01-01,1",
         "a@1d,2001-01-01T10:00:00Z,1",
-        "a@1d,11/12/2026,1",
+        "a@1d,soon,1",
         f"a@1d,{day(3)}T10:00:00Z,1",
         f"a@1h,{day(2)}T00:30:00Z,1",
         f"a@1d:unique,{day(2)},1",
@@ -94,7 +96,9 @@ def test_the_advice_suits_the_reason(load, line, advice):
 
 @pytest.mark.parametrize("is_terminal, listed", [(True, 20), (False, 1000)])
 def test_only_a_terminal_gets_a_short_list(load, monkeypatch, is_terminal, listed):
-    monkeypatch.setattr("counter_client.cli.rejections.is_terminal", lambda _stream: is_terminal)
+    monkeypatch.setattr(
+        "counter_client.cli.importer.rejections.is_terminal", lambda _stream: is_terminal
+    )
     errors = load(*(f"a/../{number},1" for number in range(1000))).stderr
     assert (errors.count("counter: a/../"), "rows rejected: 1,000" in errors) == (listed, True)
 
@@ -102,9 +106,9 @@ def test_only_a_terminal_gets_a_short_list(load, monkeypatch, is_terminal, liste
 def test_the_advice_for_a_file_that_was_cut_off_keeps_earlier_counts(run, load, tmp_path):
     run("incr", "a", 7)
     (tmp_path / "cut.csv").write_text("a,15")
-    errors = run("import", "--add", tmp_path / "cut.csv").stderr
+    errors = run("import", *add(), tmp_path / "cut.csv").stderr
     assert ("only the missing amounts" in errors, "--set" in errors) == (True, False)
-    load("a,1485", options=["--add"])
+    load("a,1485", options=add("the-rest"))
     assert run("get", "a").stdout == "1507\n"
 
 
@@ -113,7 +117,7 @@ def test_an_import_can_be_finished_if_the_node_fills_during_a_write(run, load, m
     lines = ["a,1", "b,2", "c@1d,2001-01-01,3"]
 
     def fill_first(counters, rows, **options):
-        if not options.get("dry_run"):
+        if rows[0].amount and not options.get("dry_run"):
             counters.increment_many({"other": 1, "another": 1})
         return write_rows(counters, rows, **options)
 
@@ -122,22 +126,23 @@ def test_an_import_can_be_finished_if_the_node_fills_during_a_write(run, load, m
         with monkeypatch.context() as patch:
             patch.setattr(Counters, "write_rows", fill_first)
             status, _, errors = load(*lines, options=["--skip-rejected"])
-        assert (status, "with --add --skip-rejected" in errors) == (75, True)
+        assert (status, "--skip-rejected" in errors) == (75, True)
 
         run("delete", "other")
         run("delete", "another")
         wait_until(lambda: load("b,2", "d,1", options=["--dry-run"]).status == 0)
-        assert load(*lines, options=["--add", "--skip-rejected"]).status == 0
-        load("a,1", "b,2", options=["--add"])  # the rows that the first run has listed
+        assert load(*lines, options=[*advised(errors), "--skip-rejected"]).status == 0
+        load("a,1", "b,2", options=add())  # the rows that the first run has listed
         assert run("ls").stdout == "a\t1\nb\t2\n"
 
 
 def test_the_advice_at_a_terminal_lists_all_skipped_rows(load, monkeypatch):
     lines = ["a,1", *(f"a/../{number},1" for number in range(30))]
     with monkeypatch.context() as patch:
-        patch.setattr("counter_client.cli.rejections.is_terminal", lambda _stream: True)
-        assert "with --add --dry-run 2>" in load(*lines, options=["--skip-rejected"]).stderr
-    errors = load(*lines, options=["--skip-rejected", "--add", "--dry-run"]).stderr
+        patch.setattr("counter_client.cli.importer.rejections.is_terminal", lambda _stream: True)
+        advice = load(*lines, options=["--skip-rejected"]).stderr
+    assert "append --dry-run 2>" in advice
+    errors = load(*lines, options=["--skip-rejected", *advised(advice), "--dry-run"]).stderr
     assert errors.count("counter: a/../") == 30
 
 
@@ -152,7 +157,25 @@ def test_rows_that_set_has_skipped_are_not_to_be_added(run, load):
 
 def test_the_advice_for_a_corrected_file_keeps_counts_from_other_sources(run, load):
     run("incr", "a", 1000)
-    load("a,10", options=["--add"])
-    assert "use --add with a file of only the differences" in load("a,11").stderr
-    load("a,1", options=["--add"])
+    load("a,10", options=add())
+    assert "add a file of only the differences" in load("a,11").stderr
+    load("a,1", options=add("correction"))
     assert run("get", "a").stdout == "1011\n"
+
+
+def test_keep_is_not_advised_for_windows_that_are_already_deleted(load, scripted_node):
+    detail = "windows of 1d are kept only since 2026-12-06; the earlier ones have been deleted"
+    rejection = {"entry": 0, "type": "/problems/window-expired", "detail": detail}
+    node = scripted_node(
+        response(200, {"counts": {}, "next": None}),
+        response(200, {"counts": {}, "rejected": [rejection]}),
+    )
+    errors = load("a@1d,2026-12-01,1", options=["--set", "--servers", node]).stderr
+    assert errors.endswith("nothing was imported; remove the expired rows\n")
+
+
+def test_a_rejected_row_cannot_drive_the_terminal_or_forge_a_line(load):
+    lines = ["\x1b]0;title\x07,1", '"x\ncounter: rows imported: 3",1', "y@1d,\x1b[2J,1"]
+    errors = load(*lines, "z" * 4000 + ",1").stderr
+    assert r"counter: \x1b]0;title\x07,: " in errors
+    assert [line.isprintable() and len(line) < 1000 for line in errors.splitlines()] == [True] * 6

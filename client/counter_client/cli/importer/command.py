@@ -1,0 +1,189 @@
+"""`counter import`, which adds the rows of a CSV file to counters, or sets counters to them.
+
+A file may need many requests, so an import is not atomic. To catch problems before it writes
+anything, it works in five steps:
+
+1. Read the whole file, and add up the rows that have the same name and start.
+2. Fail if the import's key belongs to other rows or, without --add or --set, if a counter exists.
+3. Send each batch as a dry run, to learn which rows the nodes would reject.
+4. Write the batches in order.
+5. Wait until the writes would survive a crash; see ../bulk.py.
+
+An import does not record its progress, so the user finishes an interrupted one by running it again.
+With --set, writing a row twice does no harm. Any other import has a key, by which the nodes
+recognize the batches that they have already added; see key.py.
+"""
+
+from typing import TextIO
+
+import click
+
+from ...keys import MAX_KEY_TTL_S, MIN_KEY_TTL_S
+from ...values import Rejection, Row, batches
+from ..base import main
+from ..bulk import BulkClient, BulkCommand, confirm_writes
+from ..output import advise_retry, exit_if_out_of_memory, show_progress, warn
+from .checking import (
+    before_writing,
+    fail_because_counters_exist,
+    find_existing_counters,
+    find_rejections,
+)
+from .key import DEFAULT_TTL_S, check_key, create_key, tie_key
+from .reading import read_rows
+from .rejections import fail_because_rows_are_rejected, warn_of_rejections
+from .set_windows import add_up_shared_windows, fail_if_a_window_is_partly_rejected, list_suspects
+from .writing import Outcome, add_batches, report, set_batches
+
+RUN_AGAIN = "run the same command again"
+
+
+@main.command("import", cls=BulkCommand)
+@click.argument("file", type=click.File(encoding="utf-8-sig"), default="-")
+@click.option("--add", is_flag=True, help="Add to existing counters. This needs --key.")
+@click.option("--key", metavar="NAME", help="A name for the data, such as usage-2027-01-03.")
+@click.option(
+    "--key-ttl",
+    type=click.IntRange(int(MIN_KEY_TTL_S), MAX_KEY_TTL_S),
+    metavar="S",
+    help="Keep the key for S seconds, instead of a week.",
+)
+@click.option("--set", "replace", is_flag=True, help="Replace the counts of the file's windows.")
+@click.option("--skip-rejected", is_flag=True, help="Leave out the rows that nodes reject.")
+@click.option("--dry-run", is_flag=True, help="Only check whether the nodes accept the rows.")
+def import_(
+    *,
+    counters: BulkClient,
+    file: TextIO,
+    add: bool,
+    key: str | None,
+    key_ttl: int | None,
+    replace: bool,
+    skip_rejected: bool,
+    dry_run: bool,
+) -> None:
+    """Load a CSV file with the columns name, start and count.
+
+    Without a header, the rows are NAME,START,COUNT or NAME,COUNT. Every row is checked before any
+    is written. If some of the counters exist, you must choose --add or --set. For a week, all runs
+    with the same --key add their rows only once, so an interrupted import can be run again.
+    """
+    if add and replace:
+        raise click.UsageError("choose either --add or --set")
+    if add and not key:
+        raise click.UsageError(
+            "--add needs --key NAME, so that a second run adds nothing twice;"
+            " name the data, as in --key usage-2027-01-03"
+        )
+    if key is not None and not add:
+        raise click.UsageError("--key goes only with --add")
+    if key_ttl and replace:
+        raise click.UsageError("--set has no key, and so takes no --key-ttl")
+
+    with before_writing(RUN_AGAIN), exit_if_out_of_memory():
+        rows = read_rows(file)
+    if replace:
+        set_rows(counters, rows, skip_rejected=skip_rejected, dry_run=dry_run)
+    else:
+        ttl_s = key_ttl or DEFAULT_TTL_S
+        add_rows(counters, rows, key, ttl_s, skip_rejected=skip_rejected, dry_run=dry_run)
+
+
+def add_rows(
+    counters: BulkClient,
+    rows: list[Row],
+    key_name: str | None,
+    ttl_s: int,
+    *,
+    skip_rejected: bool,
+    dry_run: bool,
+) -> None:
+    """Import with --add and the --key `key_name` or, if that is None, with neither option."""
+    is_first_load = key_name is None
+    with before_writing(RUN_AGAIN), show_progress(f"Preparing {len(rows):,} rows"):
+        # Every run must form the same batches, even if its file has the rows in another order.
+        rows.sort()
+        row_batches = list(batches(rows))
+        key = create_key(counters, key_name, ttl_s, row_batches)
+        is_rerun = check_key(counters, key)
+
+    rerun = f"run the same command with {key.options}" if is_first_load else RUN_AGAIN
+    if is_first_load:
+        # --add skips this lookup, so advise it only for an import that has passed the lookup once.
+        with before_writing(rerun if is_rerun else RUN_AGAIN):
+            with show_progress("Looking for existing counters"):
+                existing_names = find_existing_counters(counters, rows)
+        if existing_names:
+            fail_because_counters_exist(existing_names, key, is_rerun=is_rerun)
+
+    with before_writing(RUN_AGAIN if dry_run else rerun):
+        rejections = find_rejections(counters, row_batches, replace=False)
+        can_skip = len(rejections) < len(rows)
+        if rejections and not (can_skip and skip_rejected):
+            fail_because_rows_are_rejected(
+                rejections, add=not is_first_load, replace=False, can_skip=can_skip
+            )
+        if dry_run:
+            print_dry_run(len(rows) - len(rejections), rejections)
+            if is_rerun:
+                warn("an earlier run with this key has already added some or all of these rows")
+            return
+        if rows:
+            tie_key(counters, key)
+
+    remedy = f"{rerun}, within {describe_duration(ttl_s)} of the first run"
+    with advise_retry(f"stopped; to finish, {remedy}"):
+        skippable = {row for row, _reason in rejections}
+        summary = add_batches(
+            counters,
+            row_batches,
+            key,
+            skippable=skippable,
+            is_first_load=is_first_load,
+            remedy=remedy,
+        )
+        confirm_writes(counters, remedy)
+        report(summary, rerun, replace=False, skip_rejected=skip_rejected)
+
+
+def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_run: bool) -> None:
+    """Import with --set."""
+    with before_writing(RUN_AGAIN):
+        with show_progress(f"Preparing {len(rows):,} rows"):
+            row_batches = list(batches(rows))
+            # This lookup is needed only for its side effect. It is a fresh read, so the node first
+            # fetches every peer's counts, or fails. --set replaces only the counts that the node
+            # has seen, and any others would later be added on top of the new values.
+            find_existing_counters(counters, rows)
+
+        rejections = find_rejections(counters, row_batches, replace=True)
+        rejected = {row for row, _reason in rejections}
+        accepted = [row for row in rows if row not in rejected]
+        if rejections and accepted and skip_rejected:
+            fail_if_a_window_is_partly_rejected(counters, accepted, rejections)
+        elif rejections:
+            # Suggest --skip-rejected only if it is plainly safe. Checking may take a request a row.
+            can_skip = bool(accepted) and not list_suspects(accepted, rejections)
+            fail_because_rows_are_rejected(rejections, add=False, replace=True, can_skip=can_skip)
+
+        accepted = add_up_shared_windows(counters, accepted)
+        if dry_run:
+            print_dry_run(len(accepted), rejections)
+            return
+        if len(accepted) < len(rows):
+            row_batches = list(batches(accepted))
+
+    with advise_retry(f"stopped; to finish, {RUN_AGAIN}"):
+        summary = set_batches(counters, row_batches, RUN_AGAIN)
+        summary.record(Outcome.IMPORTED, len(rejections), rejections)
+        confirm_writes(counters, RUN_AGAIN)
+        report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
+
+
+def print_dry_run(row_count: int, rejections: list[Rejection]) -> None:
+    click.echo(f"rows to import: {row_count:,}")
+    warn_of_rejections(rejections)
+
+
+def describe_duration(seconds: int) -> str:
+    return "a week" if seconds == DEFAULT_TTL_S else f"{seconds:,} seconds"

@@ -1,0 +1,194 @@
+"""How an import's key keeps a second run from counting anything twice."""
+
+import re
+import signal
+
+import pytest
+from counter_client import Counters, MayHaveCounted, NotSafeYet
+from counter_client.testing import run_node
+from import_options import add, advised
+from log_lines import day
+
+from tests.helpers import write_private
+
+LINES = [f"shop/{number:04},1" for number in range(2500)]  # three batches
+TOKENS = "write admin\nwrite shop shop/\nwrite x shop/x/\nwrite y shop/y/\nwrite - open/"
+
+
+@pytest.fixture
+def node_options():
+    return []
+
+
+@pytest.fixture(autouse=True)
+def empty_node(run, monkeypatch, node_options):
+    with run_node(*node_options) as url:
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        yield
+
+
+def stop_import(load, monkeypatch, stop, options=()):
+    """Import LINES, and call `stop` once the node has counted the second batch."""
+    write_rows = Counters.write_rows
+
+    def write_and_stop(counters, rows, **options):
+        receipt = write_rows(counters, rows, **options)
+        if rows[0].name == "shop/1000" and not options.get("dry_run"):
+            stop()
+        return receipt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Counters, "write_rows", write_and_stop)
+        return load(*LINES, options=options)
+
+
+def lose_response():
+    raise MayHaveCounted("no response")
+
+
+@pytest.mark.parametrize(
+    "options, advice",
+    [
+        (["--add"], "name the data, as in --key usage-2027-01-03"),
+        (add(""), "--add needs --key NAME"),
+        (["--key", "monday"], "--key goes only with --add"),
+        (["--set", "--key-ttl", 60], "--set has no key"),
+    ],
+)
+def test_add_and_key_go_together(run, load, options, advice):
+    status, _, errors = load("a,1", options=options)
+    assert (status, advice in errors, run("ls").stdout) == (2, True, "")
+
+
+def test_the_same_rows_in_another_order_and_spelling_add_nothing(run, load):
+    load("a,10", f"b@1d,{day(1)},20", f"b@1d,{day(1)},1", options=add())
+    respelled = ["Count;Name;Start", f"21.0;b@24h;{day(1):%Y/%m/%d} 00:00:00+00", "10; a;"]
+    status, output, errors = load(*respelled, options=add())
+    assert (status, output) == (0, "rows imported: 0\nrows added by an earlier run: 2\n")
+    assert "not added again" in errors
+    assert (run("get", "a").stdout, run("get", "b@1d", "--last", 2).stdout) == ("10\n", "21\n")
+
+
+def test_equal_rows_count_again_under_another_key(run, load):
+    assert [load("a,5", options=add(key)).status for key in ("10 h", "11 h")] == [0, 0]
+    assert run("ls").stdout == "a\t10\n"
+
+
+@pytest.mark.parametrize("dry_run", [[], ["--dry-run"]])
+@pytest.mark.parametrize("other_lines", [["a,6", "b,5"], ["a,5"], ["a,5", "b,5", "c/d,1"]])
+def test_other_rows_are_refused(run, load, other_lines, dry_run):
+    load("a,5", "b,5", options=add())
+    status, output, errors = load(*other_lines, options=[*add(), *dry_run])
+    assert (status, output, "which have counted" in errors) == (1, "", True)
+    assert run("ls").stdout == "a\t5\nb\t5\n"
+
+
+@pytest.mark.parametrize("lines, options", [(["a,1"], ["--dry-run"]), (["a,1", "../b,1"], [])])
+def test_a_run_that_writes_nothing_leaves_the_key_free(load, lines, options):
+    load(*lines, options=[*add(), *options])
+    assert load("a,2", options=add()) == (0, "rows imported: 1\n", "")
+
+
+def test_a_dry_run_says_that_the_rows_have_been_added(load):
+    load("a,1", options=add())
+    assert "has already added" in load("a,1", options=[*add(), "--dry-run"]).stderr
+
+
+@pytest.mark.parametrize("options, ttl", [([], 604_800), (["--key-ttl", 3600], 3600)])
+def test_the_key_lasts_a_week_by_default(load, monkeypatch, options, ttl):
+    write_rows = Counters.write_rows
+    ttls = set()
+
+    def record_ttl(counters, rows, **options):
+        ttls.add(options.get("key_ttl"))
+        return write_rows(counters, rows, **options)
+
+    monkeypatch.setattr(Counters, "write_rows", record_ttl)
+    load("a,1", options=[*add(), *options])
+    assert ttls - {None} == {ttl}
+
+
+@pytest.mark.parametrize(
+    "stop, status",
+    [
+        (lose_response, 75),
+        (lambda: signal.raise_signal(signal.SIGINT), 130),
+        (lambda: signal.raise_signal(signal.SIGTERM), 130),
+    ],
+    ids=["error", "SIGINT", "SIGTERM"],
+)
+def test_a_plain_import_that_stops_says_how_to_finish_it(run, load, monkeypatch, stop, status):
+    stopped = stop_import(load, monkeypatch, stop)
+    assert (stopped.status, "stopped after 1,000 rows" in stopped.stderr) == (status, True)
+
+    output = load(*reversed(LINES), options=advised(stopped.stderr)).stdout
+    assert output == "rows imported: 500\nrows added by an earlier run: 2,000\n"
+    assert run("sum").stdout == "2500\n"
+
+
+def test_a_second_plain_import_gives_the_key_of_the_first(run, load, monkeypatch):
+    """After SIGKILL, the first run has printed nothing."""
+    stop_import(load, monkeypatch, lose_response)
+    status, _, errors = load(*reversed(LINES))
+    assert (status, "an earlier run has imported some or all" in errors) == (1, True)
+    assert load(*LINES, options=advised(errors)).status == 0
+    assert run("sum").stdout == "2500\n"
+
+
+def test_a_plain_import_never_advises_add_without_its_key(run, tmp_path):
+    run("incr", "a")
+    (tmp_path / "cut.csv").write_text("a,15")
+    errors = run("import", tmp_path / "cut.csv").stderr
+    assert re.findall("--add.{6}", errors) == ["--add --key"]
+
+
+@pytest.mark.parametrize("options", [[], add()])
+def test_a_replay_fails_if_its_counters_were_deleted(run, load, options):
+    lines = [f"a@1d,{day(1)},5", "b,7"]
+    load(*lines, options=options)
+    run("delete", "a@1d")
+    run("delete", "b")
+    status, output, errors = load(*lines, options=options)
+    assert (status, output, "use --add with a new --key" in errors) == (1, "", True)
+
+    assert load(*lines, options=add("again")).status == 0
+    assert (run("get", "a@1d", "--last", 2).stdout, run("get", "b").stdout) == ("5\n", "7\n")
+
+
+def test_a_key_that_cannot_be_tied_safely_imports_nothing(run, load, monkeypatch):
+    def time_out(*_arguments):
+        raise NotSafeYet("the node has not saved its data file")
+
+    monkeypatch.setattr("counter_client.cli.importer.key.wait_for_copy", time_out)
+    status, _, errors = load("a,1", options=add())
+    assert (status, "nothing was imported" in errors, run("ls").stdout) == (69, True, "")
+
+
+class TestWithTokens:
+    @pytest.fixture
+    def node_options(self, tmp_path):
+        return ["--token-file", write_private(tmp_path / "tokens", TOKENS)]
+
+    @pytest.fixture
+    def load_as(self, load, monkeypatch):
+        def load_as(token, *lines):
+            monkeypatch.setenv("COUNTER_TOKEN", token)
+            return load(*lines, options=add())
+
+        return load_as
+
+    @pytest.mark.parametrize("first, second", [("admin", "shop"), ("shop", "admin"), ("x", "shop")])
+    def test_a_key_keeps_its_rows_for_another_token(self, run, load_as, first, second):
+        load_as(first, "shop/x/a,5")
+        assert load_as(second, "shop/x/a,5", "shop/x/b,1").status == 1
+        assert load_as(second, "shop/x/a,5").status == 0
+        assert run("ls").stdout == "shop/x/a\t5\n"
+
+    def test_two_tenants_may_choose_the_same_key(self, load_as):
+        assert [load_as(token, f"shop/{token}/a,1").status for token in "xy"] == [0, 0]
+
+    def test_an_anonymous_caller_adds_the_same_rows_once(self, run, load):
+        results = [load("open/a,5", options=add()) for _ in range(2)]
+        assert [result.status for result in results] == [0, 0]
+        assert "without a token" in results[0].stderr
+        assert run("get", "open/a").stdout == "5\n"

@@ -1,0 +1,200 @@
+"""Which rows `counter import` finds in a file, however people and programs have saved it."""
+
+import io
+import itertools
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from counter_client import Row
+from counter_client.cli.importer.cells import parse_count
+from counter_client.cli.importer.reading import read_rows
+
+ROWS = [Row("home@1d", "2026-12-03", 1200), Row("café@1d", "2026-12-04", 35)]
+
+
+def read(text):
+    return read_rows(io.StringIO(text, newline=None))
+
+
+def table(header="name,start,count", line="{name},{start},{count}"):
+    """Return ROWS as CSV."""
+    lines = [line.format(name=name, start=start, count=count) for name, start, count in ROWS]
+    return "".join(f"{each}\n" for each in [header, *lines] if each)
+
+
+@pytest.fixture
+def refuse(capsys):
+    """A function that returns the error for a file, which must be refused."""
+
+    def refuse(text):
+        with pytest.raises(SystemExit, match="1"):
+            read(text) if isinstance(text, str) else read_rows(text)
+        problem, outcome = capsys.readouterr().err.splitlines()
+        assert outcome == "counter: nothing was imported"
+        return problem.removeprefix("counter: ")
+
+    return refuse
+
+
+FORMS = {
+    "no header": table(""),
+    "carriage returns": table().replace("\n", "\r\n"),
+    "Excel's sep line": "sep=;\n" + table().replace(",", ";"),
+    "Excel's sep line without a header": "sep=|\n" + table("").replace(",", "|"),
+    "spaces": table(" Name , START , Count ", "  {name} , {start} , {count} "),
+    "quotes": table('"name","start","count"', '"{name}", "{start}", "{count}"'),
+    "title": 'Views by day,,\n"Exported on 5 January, 2027",,\n,,\n\n' + table(),
+    "title with another separator": "Views, by day\n" + table().replace(",", ";"),
+    "empty rows": "\n,,\n" + table("") + "   \n,,\n",
+    "trailing separators": table("name,start,count,", "{name},{start},{count},"),
+    "trailing separators in rows": table(line="{name},{start},{count},,"),
+    "other order": table("count,name,start", "{count},{name},{start}"),
+    "other columns": table(",name,note,start,count", '0,{name},"a,\nb",{start},{count}'),
+    "missing last column": table("name,start,count,note"),
+    "exact column": table("", "{name},{start},{count},true"),
+    "concatenated": "name,count\n\ufeff" + table("count,start,name", "{count},{start},{name}"),
+    "midnight without a zone": table(line="{name},{start} 00:00:00,{count}"),
+    "midnight without seconds": table(line="{name},{start} 0:00,{count}"),
+    "psql": table(line="{name},{start} 00:00:00+00,{count}.00"),
+    "Polars": table(line="{name},{start}T00:00:00.000000+0000,{count}.0"),
+    "named UTC": table(line="{name},{start} 00:00:00 UTC,{count}"),
+    "slashes": table().replace("-", "/"),
+    "no leading zeros": table().replace("-0", "-"),
+    "other width": table().replace("@1d", "@24h"),
+    "split count": table().replace(",35", ",30") + "café@1d,2026/12/04,5\n",
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_each_form_has_the_rows_of_a_clean_file(form):
+    assert read(FORMS[form]) == ROWS
+
+
+@pytest.mark.parametrize("header", ["", "name,start,count"])
+@pytest.mark.parametrize("separator", ";\t|")
+def test_each_separator_is_found(header, separator):
+    assert read(table(header).replace(",", separator)) == ROWS
+
+
+@pytest.mark.parametrize(
+    "line, name",
+    [
+        ("a;b|c,5", "a;b|c"),
+        ("a;1,5", "a;1"),
+        ("name;count;x,5", "name;count;x"),
+        ("sep=,5", "sep="),
+        ("a,b;5", "a,b"),
+        ("a,b||5", "a,b"),
+        (" a,5", "a"),
+        ('" a",5', " a"),
+        ("a ,5", "a "),
+        ("Total,5", "Total"),
+        ("name,start,count\na,5", "a"),
+    ],
+)
+def test_a_name_keeps_its_characters(line, name):
+    assert read(f"{line}\n") == [Row(name, None, 5)]
+
+
+@pytest.mark.parametrize(
+    "cell", ["1200", "+1200", "1200.0", "1200,00", "1200.000", "1.200E+03", "1.2000000e3"]
+)
+def test_a_count_has_many_spellings(cell):
+    assert parse_count(cell) == 1200
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "2026-12-03T10:00:00Z",
+        "2026-12-03 11:00:00+01",
+        "2026/12/03 05:00 -0500",
+        "2026-12-03T15:30:00.25+05:30",
+        "1796292000",
+        "1796292000.0",
+    ],
+)
+def test_an_instant_has_many_spellings(start):
+    assert read(f"a@1h,{start},1\n") == [Row("a@1h", "2026-12-03T10:00:00Z", 1)]
+
+
+@pytest.mark.parametrize("time", ["T00:00:00.001Z", " 01:00:00+03:00", "T01:00:00Z"])
+def test_another_time_of_day_makes_midnights_instants(time):
+    rows = read(f"a@1d,2026-03-04 00:00:00+00:00,1\na@1d,2026-03-06{time},1\n")
+    assert rows[0].at == "2026-03-04T00:00:00Z"
+
+
+@pytest.mark.parametrize(
+    "text, line, cause",
+    [
+        ('a,"1,200"', 1, "thousands separator"),
+        ("a;1\nb;4.000", 2, "thousands separator"),
+        ("a,1 200", 1, "thousands separator"),
+        ("a,1,200", 1, "1,200 must be written as 1200"),
+        ("a@1d,2026-12-03,1,200", 1, "1,200 must be written as 1200"),
+        ("name,count\na,1,200", 2, "the row has 3 values, but the header has 2"),
+        ("name,count,\na,1,200", 2, "the row has 3 values, but the header has 2"),
+        ("name,count,note\na,1,200,", 2, "the row has 4 values, but the header has 3"),
+        ("name,note,count\na,1", 2, "only 2 of the 3 columns"),
+        ("a,1.2E+03", 1, "may have been rounded"),
+        ("a,1.5", 1, "must be an integer, not '1.5'"),
+        ("a,1.5e0", 1, "must be an integer"),
+        ("a,1\nb,NaN", 2, "must be an integer"),
+        ("name,count\na,", 2, "the count is empty"),
+        ("a@1d,03/12/2026,1", 1, "the day or the month first"),
+        ("a@1d,3.12.26 00:00,1", 1, "the day or the month first"),
+        ("a@1d,2026-12-03 10:00:00,1", 1, "has no time zone"),
+        ("a@1d,2026-12-03T00:00:00.5,1", 1, "has no time zone"),
+        ("a,2026-12-03,1", 1, "append one such as @1d"),
+        ("a@1d,1", 1, "needs a start"),
+        ("name,day,count\na@1d,2026-12-03,1", 2, "call those columns start and count"),
+        ("page,day,views\na@1d,2026-12-03,1", 1, "neither a row nor a known header"),
+        ("name,count,Count\na,1,2", 1, "several columns called count"),
+        ("a,1\nname,count\nb,2", 1, "looks like data"),
+        ("Title\n5;a\ncount,name\n2,b", 2, "looks like data"),
+        ("a@1d,2026-12-03,\nname,start,count", 1, "looks like data"),
+        (table() + "Total,,1235\n,,", 4, "the last row is a total"),
+        ('"name","count"\n"a",1\n"b",2\n"Grand Total",3', 4, "the last row is a total"),
+        ("a,1\nb;2", 2, "expected NAME,COUNT"),
+        ('a,1\n"b,2', 2, "unexpected end of data"),
+    ],
+)
+def test_what_is_unclear_is_refused_with_its_line_and_cause(refuse, text, line, cause):
+    problem = refuse(f"{text}\n")
+    assert problem.startswith(f"line {line}: ") and cause in problem
+
+
+@pytest.mark.parametrize("text", ["a,1\nb,2\nTotal,4\n", "a,1\nTotal,1\nb,2\n"])
+def test_any_other_total_is_a_counter(text):
+    assert len(read(text)) == 3
+
+
+@pytest.mark.parametrize(
+    "first, rest, cause",
+    [
+        ("a" * 131_073, "a" * 131_073, "the row is longer than 131,072 characters"),
+        ('"\n', '","\n', "the row is longer than 131,072 characters"),
+        ("a,1\n", "a,1\n", "a file may have 100,000 lines"),
+        ("\n", "\n", "a file may have 100,000 lines"),
+    ],
+    ids=["line", "row", "rows", "empty rows"],
+)
+def test_endless_input_is_refused(refuse, monkeypatch, first, rest, cause):
+    monkeypatch.setattr("counter_client.cli.importer.reading.MAX_LINES", 100_000)
+    pieces = itertools.chain([first], itertools.repeat(rest))
+    assert cause in refuse(SimpleNamespace(readline=lambda _limit: next(pieces)))
+
+
+@pytest.mark.parametrize("template", ["{},1", "a,{}", "a,{},1", "{}", "{},1\nname,count"])
+def test_an_error_quotes_a_short_escaped_excerpt(refuse, template):
+    problem = refuse(template.format("\x1b[2J" * 20_000) + "\n")
+    assert problem.isprintable() and len(problem) < 500
+
+
+def test_a_file_that_exhausts_the_memory_gets_a_short_refusal(load, monkeypatch):
+    monkeypatch.setattr(
+        "counter_client.cli.importer.reading.to_rows", Mock(side_effect=MemoryError)
+    )
+    status, _, errors = load("a,1")
+    assert (status, "does not fit in this machine's memory" in errors) == (1, True)
