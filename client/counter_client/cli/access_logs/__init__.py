@@ -3,5 +3,6 @@
 command.py  The subcommand, which chooses the days to write. Start here.
 tally.py    Adds up the views by day, and reports the lines that were skipped.
 views.py    Decides which requests are page views, and names their counters.
-formats.py  Reads the files, and parses each line.
+formats.py  Parses each line.
+files.py    Reads the lines of the files.
 """

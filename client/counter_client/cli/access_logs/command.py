@@ -36,7 +36,7 @@ from ..output import (
     warn,
 )
 from ..transfer import check_batch, send_batch
-from .formats import read_logs
+from .files import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
 from .views import SITE_MARKER, SiteOptions, site_name
 

@@ -1,4 +1,4 @@
-"""Reads web server access logs for `counter import-log`, and parses each line into a `LogEntry`.
+"""Parses each line of a web server's access log into a `LogEntry`, for `counter import-log`.
 
 The format is detected line by line. A line that starts with "{" is parsed as Caddy's JSON, and any
 other as the Common or Combined Log Format of nginx and Apache, such as:
@@ -6,37 +6,42 @@ other as the Common or Combined Log Format of nginx and Apache, such as:
     192.0.2.7 - - [31/Dec/2026:23:59:00 -0800] "GET /about HTTP/1.1" 200 512 "REFERRER" "AGENT"
 """
 
-import contextlib
-import gzip
+import ipaddress
 import json
-import os
 import re
-import zlib
-from collections.abc import Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
+from functools import lru_cache
 
-import click
-
-from ..output import NOTHING_IMPORTED, ExitStatus, fail, read_with_progress
-
-# LOG_LINE matches Combined Log Format, and Common Log Format, which lacks the referrer and user
-# agent. In a shared log, lines may begin with a virtual host such as "blog.example:443".
-VIRTUAL_HOST = r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*"
-QUOTED = r'(?:[^"\\]|\\.)*'
+# LOG_LINE matches Combined Log Format from the time on, and Common Log Format, which lacks the
+# referrer and user agent.
+QUOTED = r'[^"\\]*(?:\\.[^"\\]*)*'
 LOG_LINE = re.compile(
-    rf"(?:(?<!\S)(?:(?P<host>{VIRTUAL_HOST}) )?(?P<address>\S+) \S+ \S+ )?"
     rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
     rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})"(?P<extra>.*))?'
 )
-# Many formats append quoted request headers. nginx's Docker image appends X-Forwarded-For.
-EXTRA_FIELD = re.compile(f'"({QUOTED})"')
-ADDRESS = re.compile(r"\d+(\.\d+){3}|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]+")
+# In a shared log, a virtual host such as "blog.example:443" may precede the client's address.
+VIRTUAL_HOST = re.compile(r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*")
+# Many formats append quoted request headers. nginx's Docker image appends X-Forwarded-For. If an
+# escaped quote could open a field, a run of them would be scanned to its end from each one.
+EXTRA_FIELD = re.compile(rf'(?<!\\)"({QUOTED})"')
 # A container's log may begin with a colored name, whose last code sticks to the host or address.
 COLOR_CODE = re.compile(r"\x1b\[[\d;]*m")
 
 # A browser puts "prefetch" in one of these headers when it loads a page before the user opens it.
 PURPOSE_HEADERS = ("Sec-Purpose", "Purpose", "X-Moz")
+
+MALFORMED_JSON_ERRORS = (
+    ValueError,
+    LookupError,
+    TypeError,
+    AttributeError,
+    OverflowError,
+    OSError,
+    RecursionError,
+)
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,61 +70,23 @@ class SkippedLine(Exception):
     """Raised for a line that is not counted. The message completes "skipped 12 lines: ..."."""
 
 
-def read_logs(paths: Sequence[str]) -> Generator[str, None, None]:
-    """Yield the lines of several logs, or exit if a log is damaged or overlaps another."""
-    # Overlapping logs would count the same views twice. If two logs overlap, one of them contains
-    # the other's first line. So collect the first lines, and then watch for them while reading.
-    numbers_by_first_line = {}
-    for number, path in enumerate(paths):
-        if os.path.isfile(path):  # Skip pipes, which can be read only once.
-            with exit_if_damaged(path), open(path, "rb") as file:
-                lines = gzip.open(file) if path.endswith(".gz") else file
-                numbers_by_first_line[lines.readline()] = number
-
-    for number, path in enumerate(paths):
-        with exit_if_damaged(path), open_log(path) as log:
-            for line in log:
-                other = numbers_by_first_line.get(line, number)
-                if other != number:
-                    problem = f"{path} overlaps {paths[other]}; give only one of them"
-                    fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
-                yield line.decode(errors="replace")
-
-
-@contextlib.contextmanager
-def exit_if_damaged(path: str) -> Iterator[None]:
-    """Exit with an error message if the block reads a truncated or corrupt gzip file."""
-    try:
-        yield
-    except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        fail(ExitStatus.REFUSED, f"{path} is damaged: {error}", NOTHING_IMPORTED)
-
-
-@contextlib.contextmanager
-def open_log(path: str) -> Iterator[Iterable[bytes]]:
-    """Yield the lines of a plain or gzipped file, with a progress bar. "-" is standard input."""
-    with click.open_file(path, "rb") as file:
-        lines = gzip.open(file) if path.endswith(".gz") else file
-        name = "standard input" if path == "-" else os.path.basename(path)
-        with read_with_progress(lines, file, f"Reading {name}") as tracked_lines:
-            yield tracked_lines
-
-
 def parse_line(line: str) -> LogEntry:
     """Return the request in a line of any supported format, or raise SkippedLine."""
     if line.startswith("{"):
         return parse_caddy_line(line)
 
-    fields = LOG_LINE.search(COLOR_CODE.sub("", line))
+    line = COLOR_CODE.sub("", line)
+    fields = LOG_LINE.search(line)
     if not fields:
         raise SkippedLine("not in Common or Combined Log Format, or in Caddy's JSON format")
 
+    host, address = find_host_and_address(line[: fields.start()].split())
     method, url = parse_request_line(fields["request"])
     extra_fields = EXTRA_FIELD.findall(fields["extra"] or "")
     return LogEntry(
         time=parse_time(fields["time"]),
-        host=fields["host"],
-        addresses=[*find_forwarded(extra_fields), fields["address"] or ""],
+        host=host,
+        addresses=[*find_forwarded(extra_fields), address],
         method=method,
         url=url,
         status=int(fields["status"]),
@@ -127,6 +94,40 @@ def parse_line(line: str) -> LogEntry:
         agent=fields["agent"],
         is_prefetch=any(field.startswith("prefetch") for field in extra_fields),
     )
+
+
+def find_host_and_address(words: list[str]) -> tuple[str | None, str]:
+    """Return the virtual host, if any, and the client's address from the words before the time.
+
+    The words end in ADDRESS IDENTITY USER. The identity is nearly always "-", and the user's name
+    may have spaces. Anything may precede them, such as the name of a container.
+    """
+    position = len(words) - 3
+    if position < 0:
+        return None, ""
+    for index in range(position, -1, -1):
+        if (index == position or words[index + 1] == "-") and parse_address(words[index]):
+            position = index
+            break
+
+    has_host = position > 0 and VIRTUAL_HOST.fullmatch(words[position - 1])
+    return words[position - 1] if has_host else None, words[position]
+
+
+@lru_cache(maxsize=1024)
+def parse_address(text: str) -> Address | None:
+    """Return an IP address, or None for a host name or a placeholder.
+
+    A server that listens on IPv6 logs the IPv4 client 192.0.2.7 as ::ffff:192.0.2.7. For both
+    spellings, this returns the IPv4 address.
+    """
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return None
+    if isinstance(address, ipaddress.IPv6Address):
+        return address.ipv4_mapped or address
+    return address
 
 
 def parse_caddy_line(line: str) -> LogEntry:
@@ -137,7 +138,7 @@ def parse_caddy_line(line: str) -> LogEntry:
         headers = request["headers"]
         address = request.get("client_ip") or request.get("remote_ip", "")
         purposes = [value for name in PURPOSE_HEADERS for value in headers.get(name, [])]
-        return LogEntry(
+        parsed = LogEntry(
             time=datetime.fromtimestamp(entry["ts"], timezone.utc),
             host=request.get("host"),
             addresses=[*find_forwarded(headers.get("X-Forwarded-For", [])), address],
@@ -149,7 +150,11 @@ def parse_caddy_line(line: str) -> LogEntry:
             is_prefetch="Next-Router-Prefetch" in headers or "prefetch" in " ".join(purposes),
             content_type=" ".join(entry.get("resp_headers", {}).get("Content-Type", [])),
         )
-    except (ValueError, LookupError, TypeError, AttributeError, OverflowError, OSError):
+        # JSON can have any value in place of a text. This fails unless all of these are Unicode.
+        texts = [parsed.host or "", address, parsed.url, parsed.referrer, parsed.agent or ""]
+        "".join(texts).encode()
+        return parsed
+    except MALFORMED_JSON_ERRORS:
         raise SkippedLine(
             "not a request in Caddy's JSON format with the default time_format"
         ) from None
@@ -162,7 +167,7 @@ def find_forwarded(fields: list[str]) -> list[str]:
     """
     for field in fields:
         addresses = [part.strip() for part in field.split(",")]
-        if all(map(ADDRESS.fullmatch, addresses)):
+        if all(map(parse_address, addresses)):
             return addresses
     return []
 

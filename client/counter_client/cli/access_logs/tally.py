@@ -6,6 +6,7 @@ lines were skipped and any signs of a missing option, and prints both in a repor
 """
 
 import bisect
+import ipaddress
 import re
 from collections import Counter, defaultdict
 from datetime import date, datetime, timezone
@@ -14,7 +15,8 @@ import click
 
 from ...client import Counters
 from ..output import warn
-from .formats import LogEntry, SkippedLine, parse_line
+from .files import MAX_LINE_BYTES
+from .formats import LogEntry, SkippedLine, parse_address, parse_line
 from .views import IGNORED, PageView, SiteOptions, escape, find_view, host_of, site_name
 
 MAX_EXAMPLES = 5
@@ -23,7 +25,10 @@ MAX_EXAMPLE_LENGTH = 255
 PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
 # Loopback and private addresses (RFC 1918 and RFC 4193). If a log shows these, it may be recording
 # the site's reverse proxy instead of its visitors.
-LOCAL_ADDRESS = re.compile(r"(10|127|192\.168|172\.(1[6-9]|2\d|3[01]))\.|::1$|f[cd]\w\w:")
+LOCAL_NETWORKS = [
+    ipaddress.ip_network(text)
+    for text in ("127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1", "fc00::/7")
+]
 PROXY_ADVICE = "if the site is behind a proxy, each line must end with X-Forwarded-For in quotes"
 
 DailyCounts = defaultdict[date, Counter[str]]  # Each day's counts, by counter name.
@@ -69,15 +74,18 @@ class ReloadDetector:
     """
 
     def __init__(self) -> None:
-        self._previous_views: dict[tuple[date, str, str | None], PageView] = {}
+        # Maps a hash of the day and the visitor to a hash of the view. A log can have millions of
+        # visitors, whose texts would take six times the memory.
+        self._previous_views: dict[int, int] = {}
 
     def observe(self, request: LogEntry, view: PageView, day: date) -> bool:
         """Record a view, and return whether it is a reload whose sources were already counted."""
-        visitor = (day, request.addresses[0], request.agent)
+        visitor = hash((day, request.addresses[0], request.agent))
+        this_view = hash((view.page, *view.sources))
         previous_view = self._previous_views.pop(visitor, None)
         if view.sources:  # Without sources, nothing could count twice, so save the memory.
-            self._previous_views[visitor] = view
-        return view == previous_view
+            self._previous_views[visitor] = this_view
+        return this_view == previous_view
 
 
 class LogTally:
@@ -106,9 +114,11 @@ class LogTally:
         self._views_without_agent = 0
         self._local_reloads = 0
 
-    def add_line(self, line: str) -> None:
-        """Count a line as a page view, or record why it was skipped."""
+    def add_line(self, line: str | None) -> None:
+        """Count a line as a page view, or record why it was skipped. None is too long a line."""
         try:
+            if line is None:
+                raise SkippedLine(f"longer than {MAX_LINE_BYTES:,} bytes")
             self._add_request(parse_line(line))
         except SkippedLine as reason:
             self._skipped[str(reason)] += 1
@@ -130,7 +140,7 @@ class LogTally:
         is_reload = self._reloads.observe(request, view, day)
         if not is_reload:
             self.days[day].update(view.sources)
-        elif LOCAL_ADDRESS.match(request.addresses[0]):
+        elif is_local(request.addresses[0]):
             # Behind a proxy, visitors share one address, so this may not have been a reload.
             self._local_reloads += 1
 
@@ -178,6 +188,11 @@ class LogTally:
         elif self._referrers and not has_own_referrer and not self.hosts:
             referrers = list_most_common(self._referrers)
             warn(f"no line mentions your site; correct --site if it is one of these: {referrers}")
+
+
+def is_local(text: str) -> bool:
+    address = parse_address(text)
+    return address is not None and any(address in network for network in LOCAL_NETWORKS)
 
 
 def total_views(counts: Counter[str]) -> int:

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from urllib.parse import parse_qs, quote, unquote
 
-from .formats import LogEntry, SkippedLine
+from .formats import LogEntry, SkippedLine, parse_address
 
 VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from its cache.
 IGNORED = "addresses in --ignore"  # A reason for SkippedLine, which tally.py looks up.
@@ -95,10 +95,12 @@ class SiteOptions:
 
     def ignores(self, address: str) -> bool:
         """Return whether a visitor's address is in one of the ignored networks."""
-        try:
-            return any(ipaddress.ip_address(address) in each for each in self.ignored_networks)
-        except ValueError:  # The log has a host name or a placeholder instead.
+        parsed = parse_address(address)
+        if parsed is None or not self.ignored_networks:
             return False
+        # --ignore may name an IPv4 address as the log has it, such as ::ffff:192.0.2.7.
+        spellings = [parsed, ipaddress.ip_address(address)]
+        return any(each in network for each in spellings for network in self.ignored_networks)
 
 
 @dataclass(frozen=True)

@@ -270,3 +270,22 @@ def test_an_import_waits_for_an_overloaded_node(load, counters, monkeypatch, one
     monkeypatch.setattr(Counters, "write_rows", shed_or_write)
     assert load([log_line("/about")], SITE).stderr.count("overloaded") == 2
     assert list_counts(counters) == {ABOUT: 1}
+
+
+@pytest.mark.parametrize("nuls", [1, 128 * 1024 - 10, 128 * 1024, 1_000_000])
+@pytest.mark.parametrize("line", [log_line(), caddy_line()], ids=["nginx", "caddy"])
+def test_a_log_that_begins_with_nuls_is_loaded(load, counters, line, nuls):
+    assert load(["\0" * nuls, line, line]).status == 0
+    assert list_counts(counters) == {ABOUT: 2}
+
+
+def test_an_oversized_line_is_skipped(load, counters):
+    output = load([log_line("/" + "a" * 1_000_000), log_line(), "b" * 200_000]).stdout
+    assert "skipped 2 lines: longer than 131,072 bytes" in output
+    assert list_counts(counters) == {ABOUT: 1}
+
+
+def test_a_line_that_never_ends_is_refused(load, monkeypatch):
+    monkeypatch.setattr("counter_client.cli.access_logs.files.MAX_BYTES_WITHOUT_LINE_BREAK", 10**6)
+    status, _, errors = load([log_line(), "\0" * 2 * 10**6])
+    assert (status, "access.log is not a log" in errors) == (1, True)

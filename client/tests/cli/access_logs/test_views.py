@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from ipaddress import ip_network
 from urllib.parse import unquote
 
 import pytest
@@ -282,3 +283,47 @@ def test_only_a_host_before_the_address_names_a_site(prefix, host):
 def test_a_colored_prefix_hides_neither_the_host_nor_the_address(host):
     line = host + log_line()
     assert parse_line(f"\x1b[0;33;1mweb.1  | \x1b[0m{line}") == parse_line(line)
+
+
+@pytest.mark.parametrize("ignored", ["192.0.2.7", "192.0.2.0/24"])
+@pytest.mark.parametrize(
+    "start, host",
+    [
+        ("::ffff:192.0.2.7 - -", None),
+        ("::FFFF:c000:207 - -", None),
+        ("192.0.2.7 - John Doe", None),
+        ("192.0.2.7 - J. [the] - Doe", None),
+        ("web-1 | blog.example:443 ::ffff:192.0.2.7 - John van Doe", "blog.example:443"),
+    ],
+)
+def test_an_ignored_address_is_found_in_any_form(start, host, ignored):
+    entry = parse_line(log_line().replace("::1 - -", start))
+    assert entry.host == host
+    with pytest.raises(SkippedLine, match="--ignore"):
+        find_view(entry, SiteOptions(ignored_networks=[ip_network(ignored)]))
+
+
+def test_an_address_may_be_ignored_as_the_log_spells_it():
+    assert SiteOptions(ignored_networks=[ip_network("::ffff:192.0.2.7")]).ignores(
+        "::ffff:192.0.2.7"
+    )
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{"a":' + "[" * 100_000,
+        caddy_line().replace('"/about"', "[[[]]]"),
+        caddy_line().replace('"blog.example"', '{"a": 1}'),
+        caddy_line("/\ud800"),
+    ],
+    ids=["nested", "list as URL", "object as host", "surrogate"],
+)
+def test_json_of_another_shape_is_skipped(line):
+    with pytest.raises(SkippedLine, match="Caddy's JSON"):
+        parse_line(line)
+
+
+def test_a_run_of_escaped_quotes_does_not_stall_the_parser():
+    """In quadratic time, this line would take hours."""
+    assert parse_line(log_line(extra=r"\"" * 500_000)).url == "/about"
