@@ -8,9 +8,10 @@ Adding a third kind would take more than a new Aggregator. resets.py implements 
 subtracting amounts from subtotals, so it would need a rule for the new kind too.
 """
 
+from collections.abc import Iterable
 from typing import Any, Protocol
 
-from counter.crdt.blocks import Subtotals
+from counter.crdt.blocks import BlockAmounts, Subtotals
 from counter.crdt.retries.records import Increment
 
 
@@ -34,8 +35,8 @@ class Aggregator(Protocol):
     def count(self, counter: str, window: int) -> int:
         """Return the count in a window, or 0 if the window has never been written."""
 
-    def total(self, subtotals: Subtotals, period: range) -> int | None:
-        """Return the count over a range of windows, or None if none of them has been written."""
+    def total(self, subtotals: Iterable[BlockAmounts], period: range) -> int:
+        """Return the count over a range of windows. This reads `subtotals` to their end."""
 
     def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:
         """Return the count for each written window in the range `period`, oldest first."""

@@ -13,9 +13,11 @@ If a counter has been reset, or a retry has been counted twice, part of a subtot
 resets.py computes what remains, and reads get those net amounts from the index in subtotals.py.
 """
 
+from collections.abc import Iterable
+
 from counter.crdt import blocks
 from counter.crdt.aggregators import Aggregator
-from counter.crdt.blocks import Subtotals
+from counter.crdt.blocks import BlockAmounts, Subtotals
 from counter.crdt.resets import Corrections
 from counter.crdt.retries.records import Increment
 from counter.crdt.row_keys import Subtotal
@@ -74,8 +76,8 @@ class Sums(Aggregator):
                 count += values[position]
         return count
 
-    def total(self, subtotals: Subtotals, period: range) -> int | None:
-        """Return the sum over a range of windows, or None if none of them has been written."""
+    def total(self, subtotals: Iterable[BlockAmounts], period: range) -> int:
+        """Return the sum over a range of windows."""
         return blocks.total(subtotals, period)
 
     def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:

@@ -39,10 +39,9 @@ def test_zero_differs_from_never_written():
     assert blocks.get(amounts, FIRST + 1) == 0
     assert blocks.get(amounts, FIRST + 2) is None
 
-    subtotals = blocks.Subtotals([BLOCK], [amounts])
-    assert blocks.total(subtotals, range(FIRST, FIRST + 1)) is None
-    assert blocks.total(subtotals, range(FIRST + 1, FIRST + 2)) == 0
-    assert blocks.total(subtotals, range(FIRST + 2, FIRST + 3)) is None
+    assert not blocks.is_written(BLOCK, amounts, range(FIRST, FIRST + 1))
+    assert blocks.is_written(BLOCK, amounts, range(FIRST + 1, FIRST + 2))
+    assert not blocks.is_written(BLOCK, amounts, range(FIRST + 2, FIRST + 3))
 
 
 def test_amounts_beyond_64_bits_are_exact():

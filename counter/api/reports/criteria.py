@@ -9,6 +9,7 @@ A counter must meet every condition in the query, and the caller must be allowed
 """
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from counter.api.params import Query
@@ -32,7 +33,7 @@ from counter.model.windows import Calendar
 class Criteria:
     """The conditions that a counter's name must meet for the counter to be in a report.
 
-    Only names are tested here. A filter on values belongs in _totals() in listings.py; see also the
+    Only names are tested here. A filter on values belongs in listings.py; see also the
     note on `limit` in read_listing() in reading.py.
 
     Attributes:
@@ -52,13 +53,13 @@ class Criteria:
     period: Period | None
     group_of: groups.GroupOf | None
 
-    def matches(self, counter: str) -> bool:
-        """Return whether a counter matches, given that it is under one of `readable_prefixes`."""
-        if self.pattern and not self.pattern.fullmatch(counter):
-            return False
+    def select(self, counters: Iterator[str]) -> Iterator[str]:
+        """Return the counters that match, given that they are under one of `readable_prefixes`."""
+        if self.pattern:
+            counters = filter(self.pattern.fullmatch, counters)
         if self.suffix:
-            return suffix_of(counter) == self.suffix
-        return self.period is None or has_windows(counter)
+            return (counter for counter in counters if suffix_of(counter) == self.suffix)
+        return filter(has_windows, counters) if self.period else counters
 
 
 def parse_criteria(request: Request, calendar: Calendar) -> Criteria:

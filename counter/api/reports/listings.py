@@ -6,11 +6,10 @@
     GET /sum?prefix=views/&last=7                   the sum of the counters, window by window
 
 A report may match every counter on the node, so it does not copy them all at once. reading.py
-yields a Snapshot of each in turn, and the handler keeps only what it needs, such as the top ten.
+yields each one's total in turn, and the handler keeps only what it needs, such as the top ten.
 """
 
 import heapq
-from collections.abc import Iterable, Iterator
 from operator import itemgetter
 
 from counter.api import readiness
@@ -24,7 +23,6 @@ from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
 from counter.model.names import PLAIN, parse_name, suffixes_of
 from counter.node.node import Node
-from counter.store.snapshots import Snapshot
 
 SUM_PARAMETERS = ("prefix", "match", "window", *COUNT_PARAMETERS)
 LISTING_PARAMETERS = (*SUM_PARAMETERS, "by", "start", "limit", "order", "format", "name")
@@ -60,7 +58,7 @@ def sum_counts(node: Node, request: Request) -> Response:
     if whole is not None:
         if whole.suffix.width is not PLAIN:
             fields["windows"] = list_windows(whole, whole.windows, node.store.calendar)
-        total = whole.total(whole.windows) or 0
+        total = whole.total(whole.windows)
         fields.update(
             total=total, counters=whole.counter_count, **describe_accuracy({whole.counter: total})
         )
@@ -76,7 +74,7 @@ def _list_by_name(node: Node, request: Request, limit: int) -> Response:
 
     # Read one counter more than the limit. If it exists, its name is where the next page starts.
     report = begin_report(node, request)
-    page = dict(_totals(reading.read_listing(report, start, limit + 1)))
+    page = dict(reading.read_listing(report, start, limit + 1))
     next_name = None
     if len(page) > limit:
         next_name, _ = page.popitem()
@@ -90,7 +88,7 @@ def _list_largest(node: Node, request: Request, limit: int) -> Response:
         )
 
     report = begin_report(node, request)
-    largest = heapq.nlargest(limit, _totals(reading.read_listing(report)), key=itemgetter(1))
+    largest = heapq.nlargest(limit, reading.read_listing(report), key=itemgetter(1))
     return _page_response(dict(largest), report, next_name=None)
 
 
@@ -105,12 +103,6 @@ def _export_csv(node: Node, request: Request) -> Response:
     snapshots = reading.read_export(report, matches)
     rows = export.format_rows(snapshots, node.store.calendar, has_exact_column=has_estimates)
     return export.csv_response(rows, request.http.version)
-
-
-def _totals(snapshots: Iterable[Snapshot]) -> Iterator[tuple[str, int]]:
-    """Yield each counter's name, and its current count or its total over the report's period."""
-    for snapshot in snapshots:
-        yield snapshot.counter, snapshot.total(snapshot.windows) or 0
 
 
 def _page_response(counts: dict[str, int], report: Report, *, next_name: str | None) -> Response:

@@ -64,6 +64,6 @@ def _parse_names(request: Request, period: Period | None) -> list[Name]:
 def _total(snapshot: Snapshot, period: Period | None, calendar: Calendar) -> int:
     """Return a counter's total, or raise Rejected if a window that it needs has expired."""
     if snapshot.suffix.width is PLAIN:
-        return snapshot.total(snapshot.windows) or 0
+        return snapshot.total(snapshot.windows)
     period = period or Period(calendar, last=1)
-    return snapshot.total(period.windows(snapshot.suffix, snapshot.windows)) or 0
+    return snapshot.total(period.windows(snapshot.suffix, snapshot.windows))

@@ -6,13 +6,14 @@ checks that no window has expired (time_ranges.py). It then adds up the copies w
 
 import sys
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import reduce
 from itertools import chain, groupby, islice
 
 from counter.api.reports import time_ranges
-from counter.api.reports.groups import GroupOf, group_by_suffix
+from counter.api.reports.groups import GroupOf, group_by_name, group_by_suffix
 from counter.api.reports.report import Report
 from counter.api.reports.scanner import Scanner, find_all_matches
 from counter.api.reports.time_ranges import TimeRange, require_one_suffix
@@ -24,28 +25,37 @@ NAMES_PER_EXPORT_CHUNK = 250  # Small chunks hold less memory for a client that 
 # parts let a report yield to writes often, since it can pause only between snapshots.
 COUNTERS_PER_PART = 50
 Parts = list[Snapshot]
+Copy = tuple[list[str], Snapshot]  # Some counters, and the snapshot that they share.
+Total = tuple[str, int]  # A name, and its current count or its total over the report's period.
 
 
-def read_listing(report: Report, start: str = "", limit: int = NO_LIMIT) -> Iterable[Snapshot]:
-    """Return a snapshot of each counter (with ?by, each group), in name order from `start` on.
+def read_listing(report: Report, start: str = "", limit: int = NO_LIMIT) -> Iterable[Total]:
+    """Return the total of each counter (with ?by, each group), in name order from `start` on.
 
-    Pass `limit` only if you keep every snapshot, since any that you filter out count toward it.
+    Pass `limit` only if you keep every total, since any that you filter out count toward it.
     """
     if group_of := report.criteria.group_of:
         matches = find_all_matches(report)
         time_range = time_ranges.choose(report, matches)
         if time_range is None:
             return []
-        return islice(_read_groups(report, time_range, group_of, matches, start), limit)
+        groups = islice(_read_groups(report, time_range, group_of, matches, start), limit)
+        return ((group.counter, group.total(group.windows)) for group in groups)
 
     time_range = time_ranges.scan_and_choose(report, start, limit)
     if time_range is None:
         return []
-    return _read_counters(report, time_range, start, limit)
+    # A snapshot for each counter would cost more than adding up its amounts, so a chunk's counters
+    # share one snapshot for each suffix.
+    chunks = _copy_counters(report, time_range, group_by_suffix, start, limit)
+    return chain.from_iterable(_list_totals(report, copies) for copies in chunks)
 
 
 def read_export(report: Report, matches: list[str]) -> Iterable[Snapshot]:
-    """Like read_listing(), but check all the matches first, so that an error precedes the 200."""
+    """Return a snapshot of each counter or group, in name order.
+
+    All the matches are checked first, so that an error precedes the 200.
+    """
     if len(matches) > report.chunk_size:  # An export of several chunks is not atomic anyway.
         report = replace(report, chunk_size=NAMES_PER_EXPORT_CHUNK)
 
@@ -54,7 +64,8 @@ def read_export(report: Report, matches: list[str]) -> Iterable[Snapshot]:
         return []
     if group_of := report.criteria.group_of:
         return _read_groups(report, time_range, group_of, matches, start="")
-    return _read_counters(report, time_range, start="", limit=NO_LIMIT)
+    chunks = _copy_counters(report, time_range, group_by_name, start="", limit=NO_LIMIT)
+    return report.pace(snapshot for copies in chunks for _, snapshot in copies)
 
 
 def read_sum(report: Report) -> Snapshot | None:
@@ -75,24 +86,40 @@ def read_sum(report: Report) -> Snapshot | None:
     return whole
 
 
-def _read_counters(
-    report: Report, time_range: TimeRange, start: str, limit: int
-) -> Iterator[Snapshot]:
-    """Yield a snapshot of each of the first `limit` included counters from `start` on."""
+# Single counters
+
+
+def _copy_counters(
+    report: Report, time_range: TimeRange, group_of: GroupOf, start: str, limit: int
+) -> Iterator[list[Copy]]:
+    """Copy the first `limit` included counters from `start` on, and yield each chunk's copies.
+
+    Within a chunk, the counters to which `group_of` gives the same name share one snapshot.
+    """
     scanner = Scanner(report, start)
     remaining = limit
     while scanner.has_more and remaining > 0:
-        matches, snapshots = [], []
         with scanner.next_chunk() as (view, names):
-            for counter in filter(report.criteria.matches, names):
-                matches.append(counter)
-                if time_range.includes(view, counter):
-                    snapshots.append(time_range.copy(view, counter, [counter]))
-                    remaining -= 1
-                if remaining == 0:
-                    break
+            matches = list(report.criteria.select(names))
+            included = list(islice(time_range.select(view, matches), remaining))
+            remaining -= len(included)
+            if remaining == 0:  # The other matches belong to the next page.
+                del matches[matches.index(included[-1]) + 1 :]
+
+            groups = defaultdict(list)
+            for counter in included:
+                groups[group_of(counter)].append(counter)
+            copies = [(each, time_range.copy(view, name, each)) for name, each in groups.items()]
             time_range.check(matches)
-        yield from report.pace(snapshots)
+        yield copies
+
+
+def _list_totals(report: Report, copies: list[Copy]) -> list[Total]:
+    """Return the total of each counter in a chunk, in name order."""
+    totals: list[Total] = []
+    for counters, snapshot in copies:
+        totals += zip(counters, report.pace(snapshot.total_each()), strict=True)
+    return sorted(totals) if len(copies) > 1 else totals
 
 
 # Sums and groups
@@ -144,7 +171,7 @@ def _scan_parts(report: Report, time_range: TimeRange, group_of: GroupOf) -> Ite
     scanner = Scanner(report)
     while scanner.has_more:
         with scanner.next_chunk() as (view, names):
-            matches = list(filter(report.criteria.matches, names))
+            matches = list(report.criteria.select(names))
             parts = _copy_parts(view, time_range, group_of, matches)
         yield parts
 
@@ -152,9 +179,10 @@ def _scan_parts(report: Report, time_range: TimeRange, group_of: GroupOf) -> Ite
 def _copy_parts(view: View, time_range: TimeRange, group_of: GroupOf, counters: list[str]) -> Parts:
     """Copy and check one chunk of matches. Each part is named after its group."""
     parts = []
-    for name, members in groupby(counters, key=group_of):
+    for name, members in groupby(time_range.select(view, counters), key=group_of):
         while part := list(islice(members, COUNTERS_PER_PART)):
-            included = [counter for counter in part if time_range.includes(view, counter)]
-            parts.append(time_range.copy(view, name, included))
+            parts.append(time_range.copy(view, name, part))
+    if counters and not parts:  # Even a sum of idle counters lists its windows.
+        parts.append(time_range.copy(view, group_of(counters[0]), []))
     time_range.check(counters)
     return parts

@@ -48,7 +48,7 @@ def find_all_matches(report: Report) -> list[str]:
     while scanner.has_more:
         with scanner.next_chunk() as (_view, names):
             chunk = list(names)
-        found += filter(report.criteria.matches, chunk)  # Matching does not need the lock.
+        found += report.criteria.select(iter(chunk))  # Matching does not need the lock.
     return found
 
 
@@ -58,5 +58,5 @@ def find_first_matches(report: Report, start: str, limit: int) -> list[str]:
     found: list[str] = []
     while scanner.has_more and not found:
         with scanner.next_chunk() as (_view, names):
-            found += islice(filter(report.criteria.matches, names), limit)
+            found += islice(report.criteria.select(names), limit)
     return found

@@ -12,18 +12,19 @@ may expire meanwhile. In a paginated listing, each response checks its own count
 one of the next response, so some response fails if the listing has a gap.
 """
 
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
 from counter.api import readiness
 from counter.api.periods import Period
 from counter.api.reports.report import Report
-from counter.api.reports.scanner import find_all_matches, find_first_matches
+from counter.api.reports.scanner import find_first_matches
 from counter.crdt.cutoffs import CLOCK_ADVICE, EXPIRED_ADVICE, window_expired
 from counter.errors import Reason, Rejected
 from counter.model.names import Suffix, has_windows, suffix_of, suffixes_of
-from counter.model.retention import MAX_KEEP, windows_to_keep
+from counter.model.retention import MAX_KEEP, list_boundaries, windows_to_keep
 from counter.model.windows import MAX_TIME
 from counter.store.snapshots import Snapshot, View
 
@@ -31,8 +32,8 @@ from counter.store.snapshots import Snapshot, View
 class TimeRange(Protocol):
     """The windows that a report reads. The methods are called with the store's lock held."""
 
-    def includes(self, view: View, counter: str) -> bool:
-        """Return whether a matching counter belongs in the report."""
+    def select(self, view: View, matches: list[str]) -> Iterator[str]:
+        """Return the matching counters that are *included* in the report."""
 
     def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
         """Return one snapshot called `name` that sums these included counters."""
@@ -60,7 +61,7 @@ def choose(report: Report, matches: list[str]) -> TimeRange | None:
         return FullHistory(report) if report.is_export else CurrentWindow(report)
 
     suffix = require_one_suffix(suffixes_of(report.pace(matches)))
-    kept = _kept_by_all(report, suffix, report.pace(matches))
+    kept = _kept_by_all(report, suffix, matches)
     return FixedPeriod(report, suffix, period.windows(suffix, kept))
 
 
@@ -73,14 +74,27 @@ def scan_and_choose(report: Report, start: str, limit: int) -> TimeRange | None:
     period = report.criteria.period
     if period is None:
         return CurrentWindow(report)
-    if period.is_all:  # Its start depends on the shortest retention of any match.
-        return choose(report, find_all_matches(report))
 
-    # Other periods need only a width, but looking at several matches reveals mixed widths early.
+    # A period needs only a width, but looking at several matches reveals mixed widths early.
     matches = find_first_matches(report, start, limit)
     if start and not matches:  # This page is empty, so take the width from an earlier page.
         matches = find_first_matches(report, start="", limit=1)
+    if matches and period.is_all:  # Its start depends on the shortest retention of any match.
+        matches += _find_one_match_per_retention(report, suffix_of(matches[0]))
     return choose(report, matches)
+
+
+def _find_one_match_per_retention(report: Report, suffix: Suffix) -> list[str]:
+    """Return a few of a report's matches, which between them have every retention of any match."""
+    found: list[str] = []
+    for boundary in list_boundaries(report.store.cutoffs.policy, suffix):
+        if found and boundary <= found[-1]:
+            continue  # The previous search has passed this boundary without finding a match.
+        match = find_first_matches(report, boundary, limit=1)
+        if not match:
+            break
+        found += match
+    return found
 
 
 @dataclass(frozen=True)
@@ -91,8 +105,8 @@ class FixedPeriod:
     suffix: Suffix
     windows: range
 
-    def includes(self, view: View, counter: str) -> bool:
-        return view.is_written(counter, self.windows)
+    def select(self, view: View, matches: list[str]) -> Iterator[str]:
+        return view.select_written(matches, self.windows)
 
     def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
         return view.copy(name, self.suffix, counters, self.windows)
@@ -114,8 +128,8 @@ class CurrentWindow:
 
     report: Report
 
-    def includes(self, view: View, counter: str) -> bool:
-        return view.has_counter(counter)
+    def select(self, view: View, matches: list[str]) -> Iterator[str]:
+        return view.select_existing(matches)
 
     def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
         suffix = suffix_of(name)
@@ -132,8 +146,8 @@ class FullHistory:
 
     report: Report
 
-    def includes(self, view: View, counter: str) -> bool:
-        return view.has_counter(counter)
+    def select(self, view: View, matches: list[str]) -> Iterator[str]:
+        return view.select_existing(matches)
 
     def copy(self, view: View, name: str, counters: list[str]) -> Snapshot:
         cutoffs, suffix = self.report.store.cutoffs, suffix_of(name)
@@ -194,7 +208,10 @@ def _kept_by_all(report: Report, suffix: Suffix, names: Iterable[str]) -> range:
     """Return the windows that are complete for all of `names`, which are counters or prefixes."""
     store, prefixes = report.store, report.criteria.readable_prefixes
     current = store.calendar.window_at(suffix.width, report.now)
-    retentions = {windows_to_keep(store.cutoffs.policy, name, suffix) for name in names}
+    policy, names = store.cutoffs.policy, sorted(names)
+    # Looking up every name's retention would take a tenth of a report's time.
+    firsts = {bisect_left(names, boundary) for boundary in list_boundaries(policy, suffix)}
+    retentions = {windows_to_keep(policy, names[i], suffix) for i in firsts if i < len(names)}
 
     first_by_retention = current - min(retentions, default=MAX_KEEP)  # A chunk may have no match.
     first_by_cutoffs = max(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
