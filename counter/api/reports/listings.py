@@ -10,6 +10,7 @@ yields each one's total in turn, and the handler keeps only what it needs, such 
 """
 
 import heapq
+from itertools import islice
 from operator import itemgetter
 
 from counter.api import readiness
@@ -29,6 +30,10 @@ LISTING_PARAMETERS = (*SUM_PARAMETERS, "by", "start", "limit", "order", "format"
 
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
+# Each page of groups has to sort all the matches, so a long listing needs large pages. But a large
+# page could outlast the caller's timeout, so beyond MAX_LIMIT it grows only for a limited time.
+MAX_GROUP_LIMIT = 100_000
+LARGE_PAGE_S = 0.5
 
 
 def list_counts(node: Node, request: Request) -> Response:
@@ -43,10 +48,9 @@ def list_counts(node: Node, request: Request) -> Response:
     if query.choice("format", "json", "csv") == "csv":
         return _export_csv(node, request)
 
-    limit = query.integer("limit", low=1, high=MAX_LIMIT) or DEFAULT_LIMIT
     if query.choice("order", "name", "value") == "value":
-        return _list_largest(node, request, limit)
-    return _list_by_name(node, request, limit)
+        return _list_largest(node, request)
+    return _list_by_name(node, request)
 
 
 def sum_counts(node: Node, request: Request) -> Response:
@@ -65,23 +69,32 @@ def sum_counts(node: Node, request: Request) -> Response:
     return json_response({**fields, **report.completeness})
 
 
-def _list_by_name(node: Node, request: Request, limit: int) -> Response:
+def _list_by_name(node: Node, request: Request) -> Response:
     """Return one page of a listing. The client passes its `next` as ?start to get the next page."""
+    has_groups = "by" in request.query
+    limit = _parse_limit(request, MAX_GROUP_LIMIT if has_groups else MAX_LIMIT)
     start = request.query.get("start", "")
-    is_group_name = "by" in request.query
-    if "@" in start and not is_group_name:
+    if "@" in start and not has_groups:
         start = parse_name(start).counter  # Counters are sorted by their canonical names.
 
-    # Read one counter more than the limit. If it exists, its name is where the next page starts.
+    # Read one counter more than the page has. If it exists, its name is where the next page starts.
     report = begin_report(node, request)
-    page = dict(reading.read_listing(report, start, limit + 1))
-    next_name = None
-    if len(page) > limit:
-        next_name, _ = page.popitem()
-    return _page_response(page, report, next_name=next_name)
+    totals = iter(reading.read_listing(report, start, limit + 1))
+    page = dict(islice(totals, min(limit, MAX_LIMIT)))
+    ends_at = node.clock.monotonic() + LARGE_PAGE_S
+    for name, total in totals:
+        if len(page) == limit or node.clock.monotonic() > ends_at:
+            return _page_response(page, report, next_name=name)
+        page[name] = total
+    return _page_response(page, report, next_name=None)
 
 
-def _list_largest(node: Node, request: Request, limit: int) -> Response:
+def _parse_limit(request: Request, maximum: int) -> int:
+    return request.query.integer("limit", low=1, high=maximum) or DEFAULT_LIMIT
+
+
+def _list_largest(node: Node, request: Request) -> Response:
+    limit = _parse_limit(request, MAX_LIMIT)
     if "start" in request.query:
         raise Invalid(
             "`start` requires order=name, since values change between pages; raise `limit` instead"

@@ -8,7 +8,7 @@ from datetime import datetime
 import pytest
 
 from tests.api.callers import bearer
-from tests.helpers import get_problem
+from tests.helpers import HOUR, get_problem
 
 SEGMENTS = [["tokens", "token"], ["acme", "acme2", "z.ta", "é"], ["gpt", "gpt-4", "o+"]]
 TOKENS = "write all\nread some tokens/acme/\nread some token/z.ta/gpt\n"
@@ -173,3 +173,25 @@ def test_random_queries_agree_with_sql(clock, start_with_tokens, queries):
         top = node.get("/counts", params=query | {"order": "value", "limit": 2}, headers=headers)
         assert list(top.json()["counts"].items()) == largest_first[:2]
     database.close()
+
+
+@pytest.fixture
+def many_groups(node):
+    """Give the node 1,500 counters that differ in their third segment."""
+    for first in 0, 750:
+        node.post("/increments", json={f"v/x/{n:04}": 1 for n in range(first, first + 750)})
+
+
+def test_a_page_of_groups_may_be_larger_than_others(node, many_groups, monkeypatch):
+    monkeypatch.setattr("counter.api.reports.listings.LARGE_PAGE_S", HOUR)
+    page = node.get("/counts?prefix=v/&by=3&limit=1200").json()
+    assert (len(page["counts"]), page["next"]) == (1200, "v/*/1200")
+    assert len(list_counts(node, prefix="v/", by=3, limit=100_000)) == 1500
+    for query in "limit=1001", "limit=1001&by=3&order=value", "limit=100001&by=3":
+        assert node.get(f"/counts?{query}").status_code == 400
+
+
+def test_a_large_page_that_takes_too_long_ends_early(node, many_groups, monkeypatch):
+    monkeypatch.setattr("counter.api.reports.listings.LARGE_PAGE_S", -1)
+    page = node.get("/counts?prefix=v/&by=3&limit=100000").json()
+    assert (len(page["counts"]), page["next"]) == (1000, "v/*/1000")
