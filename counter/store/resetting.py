@@ -10,6 +10,8 @@ Both functions need the store's lock. `writer` is the id under which they write 
 `now` is the Unix time in seconds, which selects the window of an entry that has no time of its own.
 """
 
+from collections import defaultdict
+
 from counter.crdt import blocks
 from counter.crdt.row_keys import AnySubtotal
 from counter.store import capacity
@@ -21,10 +23,10 @@ def reset(state: State, writer: str, write: Write, now: float) -> None:
     """Set the window of each entry to the entry's amount, erasing what it had counted so far."""
     values = write.sum_amounts(state.calendar, now)  # Entries for the same window are added up.
 
-    to_erase: list[tuple[AnySubtotal, int]] = []
+    to_erase: dict[AnySubtotal, int] = defaultdict(int)
     for counter, window in values:
         for key in state.index.keys_in_window(counter, window):
-            to_erase.append((key, window))
+            to_erase[key] |= blocks.mask_of(window)
     state.corrections.erase(writer, to_erase)
 
     for (counter, window), value in values.items():
@@ -45,8 +47,5 @@ def delete(state: State, writer: str, write: Write, now: float) -> None:
         if not state.index.of(counter) and not capacity.has_too_many_rows(state):
             state.sums.create(writer, counter, entry.window(state.calendar, now), amount=0)
 
-        to_erase: list[tuple[AnySubtotal, int]] = []
-        for subtotal in state.index.of(counter):
-            for window, _amount in blocks.list_written(subtotal.block, subtotal.amounts):
-                to_erase.append((subtotal.key, window))
+        to_erase = {each.key: each.amounts.written for each in state.index.of(counter)}
         state.corrections.erase(writer, to_erase)

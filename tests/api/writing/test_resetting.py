@@ -32,3 +32,32 @@ def test_a_name_without_its_window_gets_a_hint(node, method, path):
 def test_deleting_a_counter_that_exists_beside_a_windowed_one_gets_no_hint(node):
     node.post("/increments", json={"visits": 1, "visits@1d": 1})
     assert "hint" not in node.delete("/count/visits").json()
+
+
+def test_a_batch_deletes_counters_with_all_of_their_windows(noon, cluster):
+    amounts = {"a": 1, "b@1d": [["2026-10-01", 2], [None, 3]], "c@1d:unique": "ann", "kept": 4}
+    cluster[0].post("/increments?acks=3", json=amounts)
+    names = ["a", "b@24h", "c@1d:unique", "missing"]
+
+    response = cluster[1].post("/increments?mode=delete&acks=3", json=dict.fromkeys(names, 0))
+    assert response.json()["counts"] == dict.fromkeys(names, 0)
+    for node in cluster:
+        assert node.get("/counts?format=csv").text == "name,start,count\nkept,,4\n"
+
+
+@pytest.mark.parametrize(
+    "query, value",
+    [("", 5), ("", [["2026-12-15", 0]]), ("&at=2026-12-15", 0), ("", "ann"), ("", {"max": 1})],
+)
+def test_a_deleting_batch_takes_neither_an_amount_nor_a_time(noon, node, query, value):
+    node.post("/increments", json={"a": 1, "b@1d": 1})
+    response = node.post(f"/increments?mode=delete{query}", json={"a": 0, "b@1d": value})
+    assert response.status_code == 400
+    assert node.get("/counts").json()["counts"] == {"a": 1, "b@1d": 1}
+
+
+def test_a_retried_deleting_batch_keeps_later_counts(node):
+    request = {"json": {"a": 0, "b": 0}, "headers": {"Idempotency-Key": "once"}}
+    node.post("/increments?mode=delete", **request)
+    node.post("/increment/a")
+    assert node.post("/increments?mode=delete", **request).json()["counts"] == {"a": 1, "b": 0}
