@@ -41,7 +41,7 @@ BEFORE_FORMULA = re.compile(
 )
 # `counter import` would drop the spaces before an unquoted name, and would take an unquoted Total
 # for the sum below a spreadsheet's table.
-MISREAD_WITHOUT_QUOTES = re.compile(r" |((grand )?totals?|sum):?$", re.IGNORECASE)
+MISREAD_WITHOUT_QUOTES = re.compile(" |(grand )?(totals?|sum)([ :]|$)", re.IGNORECASE)
 
 
 class StartLabels(dict[int, str]):
