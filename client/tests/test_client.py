@@ -1,10 +1,11 @@
 """The `Counters` API, against a real node."""
 
 import time
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from counter_client import (
+    Meter,
     OutOfBounds,
     Refused,
     Row,
@@ -120,3 +121,38 @@ def test_count_many_reads_the_given_names(counters):
     assert counters.count_many([]) == {}
     with pytest.raises(TypeError):
         counters.count_many("many/one")
+
+
+@pytest.mark.parametrize(
+    "options, acks",
+    [
+        ({}, None),
+        ({"durable": True}, None),
+        ({"strict": True}, None),
+        ({"acks": 0}, "1"),
+        ({"acks": 1}, "1"),
+        ({"acks": 2}, "2"),
+    ],
+    ids=str,
+)
+def test_a_reset_has_acks_only_if_its_caller_gives_them(scripted_node, connect, options, acks):
+    """With acks=1, a node skips the wait that makes the later of two resets win."""
+    node = scripted_node(COUNTED)
+    counters = connect(node)
+    counters.reset("x", **options)
+    large_batch = [Row(f"x/{number}", None, 1) for number in range(1000)]
+    counters.write_rows(large_batch, replace=True, **options)
+    assert [request.query.get("acks") for request in node.requests] == [acks, acks]
+
+
+def test_a_buffer_and_a_meter_that_need_one_node_send_plain_writes(scripted_node, connect):
+    node = scripted_node(COUNTED)
+    counters = connect(node)
+    with counters.buffer() as buffer:
+        buffer.add("x")
+    assert node.requests[-1].query == {}
+
+    node = scripted_node(response(200, {"counts": {"credit/acme": 5}}))
+    meter = Meter(connect(node), "tokens", durable=False)
+    meter.add_credit("payment-1", "acme", 5, time=datetime.now(timezone.utc))
+    assert node.requests[-1].query == {}

@@ -68,7 +68,7 @@ def choose_workload(options: Options, default: Workload) -> Workload:
     """Return the workload that a call's options imply, or else its method's `default`."""
     if options.get("strict"):
         return Workload.STRICT_WRITE
-    if options.get("durable") or options.get("acks", 1) != 1:
+    if options.get("durable") or options.get("acks") not in (None, 1):
         return Workload.CONFIRMED_WRITE
     if options.get("fresh") or options.get("after"):
         return Workload.SLOW_READ

@@ -28,7 +28,7 @@ from ..arguments import (
 from ..client import Counters
 from ..errors import CounterError, NotCounted
 from ..transport.results import Counted
-from ..values import Bounded, Time, WriteOptions
+from ..values import Bounded, Time, WriteOptions, omit_single_ack
 from . import bulk, naming, spellings
 from .events import (
     Event,
@@ -117,11 +117,12 @@ class Meter:
             require_type("dimensions", dimension, str)
         if acks is None:
             acks = min(2, len(counters.servers))
+        acks = to_acks(to_integer("acks", acks))
 
         self._counters = counters
         self._schema = naming.Schema(name, list(dimensions), period)
         self._max_age = max_age
-        self._write_options = WriteOptions(acks=to_acks(to_integer("acks", acks)), durable=durable)
+        self._write_options = WriteOptions(acks=omit_single_ack(acks), durable=durable)
         # The iterators that failed calls of record_many() have used up. Unlike a generator, one
         # such as map() cannot tell whether it is exhausted or has always been empty.
         self._failed_iterators: deque[object] = deque(maxlen=MAX_FAILED_ITERATORS)

@@ -3,7 +3,7 @@
 import pytest
 from counter_client import Counters, MayHaveCounted, Row, Unreachable
 from counter_client.cli.transfer import send_batch
-from scripted_node import CUT, OVERLOADED, response
+from scripted_node import COUNTED, CUT, OVERLOADED, response
 
 
 def test_import_waits_for_as_long_as_a_node_is_overloaded(load, monkeypatch, one_attempt):
@@ -28,3 +28,9 @@ def test_a_doubtful_batch_keeps_its_key_and_its_doubt(connect, scripted_node, on
     with pytest.raises(MayHaveCounted, match="an earlier attempt may have counted"):
         send_batch(connect(node), [Row("a", None, 1)], replace=True)
     assert node.keys == node.keys[:1] * 3
+
+
+def test_an_import_does_not_wait_for_the_peers_after_each_batch(connect, scripted_node):
+    node = scripted_node(COUNTED)
+    send_batch(connect(node), [Row("a", None, 1)], replace=True)
+    assert node.requests[0].query["acks"] == "1"

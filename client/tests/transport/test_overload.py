@@ -38,11 +38,11 @@ def clock(monkeypatch):
 def test_only_large_batches_carry_a_timeout(scripted_node, connect):
     node = scripted_node(COUNTED)
     counters = connect(node, timeout=2)
-    counters.increment_many(BATCH, acks=0)
+    counters.increment_many(BATCH)
     counters.increment_many({"x": 1})
     counters.add_member("x@1d:unique", "\N{SNOWMAN}" * 256)
     queries = [request.line.split()[1].partition("?")[2] for request in node.requests]
-    assert queries == ["acks=1&durable=false&timeout=1.0", "", ""]
+    assert queries == ["durable=false&timeout=1.0", "", ""]
 
 
 @pytest.mark.parametrize("durable", [0, "", None, "false"])
