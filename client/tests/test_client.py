@@ -156,3 +156,19 @@ def test_a_buffer_and_a_meter_that_need_one_node_send_plain_writes(scripted_node
     meter = Meter(connect(node), "tokens", durable=False)
     meter.add_credit("payment-1", "acme", 5, time=datetime.now(timezone.utc))
     assert node.requests[-1].query == {}
+
+
+@pytest.mark.parametrize("by, later_limit", [(None, "1000"), (2, "100000")])
+def test_only_later_pages_of_groups_are_large(scripted_node, connect, by, later_limit):
+    cursors = {"a": "b", "b": "c", "c": None}
+    pages = [response(200, {"counts": {name: 1}, "next": cursors[name]}) for name in cursors]
+    node = scripted_node(*pages)
+    assert list(connect(node).counts(by=by)) == [("a", 1), ("b", 1), ("c", 1)]
+    limits = [request.query["limit"] for request in node.requests]
+    assert limits == ["1000", later_limit, later_limit]
+
+
+def test_counts_yields_every_group_once(counters):
+    for first in range(0, 2500, 500):
+        counters.increment_many({f"groups/{n:04}/x": n + 1 for n in range(first, first + 500)})
+    assert [count for _, count in counters.counts("groups/", by=2)] == list(range(1, 2501))
