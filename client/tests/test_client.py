@@ -152,7 +152,7 @@ def test_a_buffer_and_a_meter_that_need_one_node_send_plain_writes(scripted_node
         buffer.add("x")
     assert node.requests[-1].query == {}
 
-    node = scripted_node(response(200, {"counts": {"credit/acme": 5}}))
+    node = scripted_node(response(200, {"counts": {"credit/acme/balance": 5}}))
     meter = Meter(connect(node), "tokens", durable=False)
     meter.add_credit("payment-1", "acme", 5, time=datetime.now(timezone.utc))
     assert node.requests[-1].query == {}

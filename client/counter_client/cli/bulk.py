@@ -25,7 +25,7 @@ from ..keys import generate_key
 from ..names import strip_window
 from ..transport.messages import Request
 from ..transport.results import Fields
-from ..values import Row
+from ..values import AnyRow, Row, encode_batch
 from .base import KEY_TTL_S, Command
 from .output import ExitStatus, advise_retry, fail, show_progress, warn
 
@@ -61,9 +61,14 @@ class BulkClient(Counters):
             # Keep the highest, since a replayed write has the id of its first attempt.
             writer = write_id.rsplit("-", maxsplit=2)[0]
             self.last_ids[writer] = max(write_id, self.last_ids.get(writer, ""))
-            # A deletion has a `name`. A batch has `counts`, which omits any rejected rows.
+            # A single deletion has a `name`. A batch has `counts`, which omits any rejected rows.
             names = [fields["name"]] if "name" in fields else fields["counts"]
             self.written_name = next(map(strip_window, names), self.written_name)
+
+    def delete_batch(self, rows: list[AnyRow], **options: Any) -> None:
+        """Erase the counters of some rows atomically. Each row has the amount 0 and no time."""
+        body, _ordered_rows = encode_batch(rows)
+        self._write(Request("POST", "/increments", query={"mode": "delete"}, body=body), **options)
 
     def read_write_prefixes(self) -> list[str]:
         """Return the prefixes that the token may write, or [] for an anonymous caller."""

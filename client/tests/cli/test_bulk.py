@@ -29,6 +29,8 @@ def copy_database(source, target):
 
 def changes_counts(request):
     """Return False for a dry run, and for the writes of 0 that tie a key or wait for a copy."""
+    if request.query.get("mode") == "delete":
+        return True
     is_write_of_zero = request.body and list(json.loads(request.body).values()) == [0]
     return not (request.query.get("dry_run") or is_write_of_zero)
 
@@ -126,12 +128,12 @@ def test_import_log_notices_a_lost_batch_and_a_rerun_fills_the_gap(run, node, tm
 
 def test_delete_notices_a_lost_deletion(run, node, connect):
     node.start()
-    connect(node.url).increment_many({"shop/a": 1, "shop/b": 1, "shop/c": 1}, durable=True)
+    connect(node.url).increment_many({f"shop/{n}": 1 for n in range(250)}, durable=True)
     node.crash_after(2)
     status, output, errors = run("delete", "--prefix", "shop/", "--yes")
     assert (status, output, LOSS in errors) == (75, "", True)
 
-    assert run("delete", "--prefix", "shop/", "--yes").stdout == "counters deleted: 1\n"
+    assert run("delete", "--prefix", "shop/", "--yes").stdout == "counters deleted: 100\n"
     assert run("ls").stdout == ""
 
 

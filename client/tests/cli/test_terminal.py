@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from unittest.mock import Mock
 
 import pytest
-from counter_client import Counters
+from counter_client.cli.bulk import BulkClient
 from counter_client.cli.output import show_progress, warn
 from scripted_node import response
 
@@ -21,8 +21,8 @@ HIDE_CURSOR = b"\x1b[?25l"
 ERASE_LINE = "\r\x1b[2K"
 SLOW_COMMAND = """
 import sys
-from counter_client import Counters, cli
-Counters.delete = lambda *_, strict: sys.stdin.read()
+from counter_client import cli
+cli.bulk.BulkClient.delete_batch = lambda *_, strict: sys.stdin.read()
 cli.main()
 """
 
@@ -160,6 +160,7 @@ def test_status_has_a_row_for_each_member_but_asks_only_listed_nodes(show, scrip
 
 
 def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeypatch):
+    monkeypatch.setattr("counter_client.cli.writes.DELETIONS_PER_BATCH", 1)
     counters.increment_many({"slow/a": 1, "slow/b": 1})
     errors = []
 
@@ -167,11 +168,11 @@ def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeyp
         errors.append(capsys.readouterr().err)
         return re.search("Deleting 2 counters.*50%", "".join(errors))
 
-    def delete_slowly(_counters, name, strict):
-        if name == "slow/b":
+    def delete_slowly(_counters, rows, strict):
+        if rows[0].name == "slow/b":
             wait_until(has_shown_progress)
 
-    monkeypatch.setattr(Counters, "delete", delete_slowly)
+    monkeypatch.setattr(BulkClient, "delete_batch", delete_slowly)
     assert run("delete", "--prefix", "slow/", "--yes").stdout == "counters deleted: 2\n"
 
 
