@@ -8,7 +8,7 @@ from typing import Any
 
 from counter.model.retention import Rule
 from counter.model.windows import Calendar
-from counter.process.system import MAX_PORT, join_address, split_address
+from counter.process.addresses import MAX_PORT, join_address, split_address
 
 # A URL may have a client's access token, which a node neither needs nor may log.
 CREDENTIALS = re.compile("(?<=://).*@")

@@ -33,8 +33,8 @@ from counter.model.names import normalize_prefix, suffix_of
 from counter.model.retention import Rule, windows_to_keep
 from counter.model.windows import MAX_TIME, Calendar
 from counter.node.keep_rules import RuleKeeper
+from counter.process.clock import Clock
 from counter.process.progress import Tracker, report_progress
-from counter.process.system import Clock
 from counter.store.store import Store
 
 # Even an idle node saves once per interval, so an older file suggests that saving has stopped.

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from counter.config import SECTIONS, Config, find_unknown_variables, parse_arguments
-from counter.process.system import split_address
+from counter.process.addresses import split_address
 
 
 def test_all_options_have_defaults():

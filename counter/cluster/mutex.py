@@ -36,8 +36,8 @@ from counter.cluster.membership import PeerTable
 from counter.cluster.protocol import Message, MutexToken
 from counter.cluster.validation import is_absurd
 from counter.crdt.table import Vector, covers
+from counter.process.clock import Clock
 from counter.process.logs import Throttle
-from counter.process.system import Clock
 from counter.process.threads import Progress
 
 log = logging.getLogger("counter.mutex")

@@ -31,7 +31,7 @@ from dataclasses import dataclass
 
 from counter.errors import Reason, Rejected
 from counter.node.access import Grant
-from counter.process.system import Clock
+from counter.process.clock import Clock
 from counter.store.store import Store
 
 MIN_LARGE_BYTES = 1024  # the size of the body from which a write needs a slot

@@ -14,7 +14,7 @@ from counter.config import Config
 from counter.errors import ConfigError
 from counter.model.windows import is_machine_zone
 from counter.process import preflight
-from counter.process.system import is_loopback
+from counter.process.addresses import is_loopback
 
 # Earlier versions ignore the timeout and the Retry for a streamed body. One lost sync would then
 # occupy its worker for good, and stop all pushes to that peer.

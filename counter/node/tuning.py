@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from counter.config import Config
 from counter.node.node import Node
-from counter.process import system
+from counter.process import interpreter
 from counter.process.affinity import PINNING_INTERVAL_S, CorePinner, can_be_pinned
 from counter.process.threads import WATCHDOG_INTERVAL_S, Watchdog
 
@@ -41,8 +41,8 @@ def tune_process(config: Config) -> Tuning:
     It pauses CPython's garbage collector, which would otherwise rescan the counts again and again
     while they load. The caller must call start_threads() on the result, or it stays paused.
     """
-    system.tune_interpreter()
-    system.pause_gc()
+    interpreter.tune_interpreter()
+    interpreter.pause_gc()
     return Tuning(can_pin=not config.no_pinning and can_be_pinned())
 
 

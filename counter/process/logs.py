@@ -6,7 +6,7 @@ import math
 import re
 from datetime import datetime, timezone
 
-from counter.process.system import Clock
+from counter.process.clock import Clock
 
 REPEAT_AFTER_S = 600.0
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")

@@ -15,7 +15,7 @@ def resolve(monkeypatch):
     """A function that looks up one of some Seeds, while DNS returns the given addresses."""
 
     def resolve(seeds, name, *addresses):
-        monkeypatch.setattr("counter.process.system.resolve", lambda _name: set(addresses))
+        monkeypatch.setattr("counter.process.addresses.resolve", lambda _name: set(addresses))
         seeds.resolve(name)
 
     return resolve
@@ -38,7 +38,7 @@ def test_a_seed_without_an_address_is_missing(seeds, monkeypatch):
     def fail(_name):
         raise OSError("no such host")
 
-    monkeypatch.setattr("counter.process.system.resolve", fail)
+    monkeypatch.setattr("counter.process.addresses.resolve", fail)
     assert seeds.resolve("seed:1") == []
     assert str(seeds.missing()["seed:1"]) == "no such host"
 
@@ -46,7 +46,7 @@ def test_a_seed_without_an_address_is_missing(seeds, monkeypatch):
 def test_a_loading_seed_that_loses_its_name_is_called_until_it_fails(seeds, resolve, monkeypatch):
     resolve(seeds, "seed:1", "h1:1")
     seeds.record_failure("h1:1", PeerLoading("loading"))
-    monkeypatch.setattr("counter.process.system.resolve", Mock(side_effect=OSError))
+    monkeypatch.setattr("counter.process.addresses.resolve", Mock(side_effect=OSError))
     assert seeds.resolve("seed:1") == ["h1:1"]
     seeds.record_failure("h1:1", TIMEOUT)
     assert seeds.resolve("seed:1") == []

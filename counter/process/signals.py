@@ -1,0 +1,63 @@
+"""The signals that stop a node or make it reload its files, on POSIX and on Windows."""
+
+import os
+import queue
+import signal
+import sys
+import time
+from collections.abc import Callable
+
+if sys.platform == "win32":
+    STOP_SIGNALS = [signal.SIGINT, signal.SIGBREAK]  # These are Ctrl-C and Ctrl-Break.
+    RELOAD_SIGNALS: list[signal.Signals] = []
+else:
+    STOP_SIGNALS = [signal.SIGINT, signal.SIGTERM]
+    RELOAD_SIGNALS = [signal.SIGHUP]
+
+SIGNAL_POLL_S = 0.1  # A signal does not reliably wake the main thread, so that thread polls.
+DUPLICATE_SIGNAL_S = 0.2  # timeout(1) and some shells deliver one signal twice in a row.
+SIGNAL_EXIT_BASE = 128  # By convention, a process that signal N has killed exits with 128 + N.
+
+
+class Signals:
+    """Receives the signals that stop a node or make it reload its files.
+
+    Signals are queued from the moment this object is created, so none is lost during startup.
+    Only the main thread may create and use the object.
+    """
+
+    def __init__(self) -> None:
+        # Unlike Queue, SimpleQueue is safe to use in a signal handler.
+        self._received: queue.SimpleQueue[int] = queue.SimpleQueue()
+        self._first_stop_at: float | None = None
+
+        for number in STOP_SIGNALS + RELOAD_SIGNALS:
+            signal.signal(number, self._receive)
+        if sys.platform != "win32":
+            # In a container the node may be PID 1, which discards signals that have no handler. So
+            # deploy/Dockerfile starts it with SIGTERM blocked, until the handler is installed.
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+
+    def wait_for_stop(self, on_reload: Callable[[], None]) -> None:
+        """Block until a stop signal arrives, and meanwhile call `on_reload` for each SIGHUP."""
+        while True:
+            try:
+                number = self._received.get(timeout=SIGNAL_POLL_S)
+            except queue.Empty:
+                continue
+
+            if number in STOP_SIGNALS:
+                return
+            on_reload()
+
+    def _receive(self, number: int, _frame: object) -> None:
+        """Queue a signal for wait_for_stop(). A second stop signal ends the process at once."""
+        self._received.put(number)
+        if number not in STOP_SIGNALS:
+            return
+
+        now = time.monotonic()
+        if self._first_stop_at is None:
+            self._first_stop_at = now
+        elif now - self._first_stop_at > DUPLICATE_SIGNAL_S:
+            os._exit(SIGNAL_EXIT_BASE + number)
