@@ -38,7 +38,7 @@ MAX_EVENTS = 100
 HEADERS_BY_FIELD = {header.replace("-", "_"): header for header in idempotency.KNOWN_HEADERS}
 FIELDS = ("amounts", "at", *HEADERS_BY_FIELD)
 
-Outcome = dict[str, object]  # An event's entry in the response.
+EventResult = dict[str, object]  # An event's entry in the response.
 
 
 def write_events(node: Node, request: Request) -> Response:
@@ -65,7 +65,7 @@ def write_events(node: Node, request: Request) -> Response:
 
 def _apply_events(
     node: Node, events: list[Write | Rejected], concern: WriteConcern | None
-) -> tuple[list[Outcome], list[WriteId]]:
+) -> tuple[list[EventResult], list[WriteId]]:
     """Return the outcome of each event, and the ids of those that have counted, now or earlier."""
     outcomes = []
     write_ids: list[WriteId] = []
@@ -85,7 +85,7 @@ def _apply_events(
     return outcomes, write_ids
 
 
-def _describe_success(write: Write, result: Result) -> Outcome:
+def _describe_success(write: Write, result: Result) -> EventResult:
     counts = batches.counts_by_name(write, result)
     return {
         "status": HTTPStatus.OK.value,
@@ -96,7 +96,7 @@ def _describe_success(write: Write, result: Result) -> Outcome:
     }
 
 
-def _handle_rejection(node: Node, error: Rejected, *, has_counted: bool) -> Outcome:
+def _handle_rejection(node: Node, error: Rejected, *, has_counted: bool) -> EventResult:
     """Return the outcome of an event that the node has rejected, or else fail the whole request.
 
     A client sets a rejected event aside. But a 503, as from a node that is stopping, says nothing

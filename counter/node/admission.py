@@ -29,7 +29,7 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from counter.errors import Reason, Rejected
+from counter.errors import Reason, Rejected, Stopping
 from counter.node.access import Grant
 from counter.process.clock import Clock
 from counter.store.store import Store
@@ -139,7 +139,7 @@ class AdmissionQueue:
             waited_s = self._clock.monotonic() - queued_at
 
             if self._store.is_closed:
-                raise Rejected(Reason.STOPPING, "this node is shutting down; use another one")
+                raise Stopping()
             if waited_s >= LONG_WAIT_S and has_disconnected():
                 raise self._shed()
 

@@ -6,7 +6,7 @@ from counter.cluster.cluster import Cluster
 from counter.cluster.membership import Peer, Probe
 from counter.cluster.protocol import MutexToken
 from counter.config import Config
-from counter.errors import Reason, Rejected
+from counter.errors import Reason, Rejected, Stopping
 from counter.node import barriers
 from counter.node.interfaces import Membership, Replication
 from counter.node.joining import Joiner
@@ -185,7 +185,7 @@ class StrictWrites:
     def _find_obstacle(self) -> Rejected | None:
         """Return the error that should fail a waiting write now, or None to let it keep waiting."""
         if self._store.is_closed:
-            return Rejected(Reason.STOPPING, "this node is shutting down; use another one")
+            return Stopping()
 
         token = self._mutex.token
         if token.is_held_by(self._peers.own.id) and self._peers.active():
