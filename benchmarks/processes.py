@@ -48,7 +48,7 @@ class Server:
     ) -> None:
         self.port = port or free_ports(1)[0]
         self.url = f"http://{HOST}:{self.port}"
-        self._command = [*command, "--port", str(self.port)]
+        self.command = [*command, "--port", str(self.port)]
         self._log = log
 
     def __enter__(self) -> "Server":
@@ -62,7 +62,7 @@ class Server:
         """Start the process and wait until it accepts connections."""
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
-                self._command, cwd=ROOT, stdout=log, stderr=log, start_new_session=True
+                self.command, cwd=ROOT, stdout=log, stderr=log, start_new_session=True
             )
         try:
             wait_until(self._is_listening, self.url)
@@ -72,9 +72,16 @@ class Server:
 
     def stop(self, signal_number: int) -> int:
         """Signal the process and its children, wait for it to exit, and return its status."""
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal_number)
+        if self.is_running():
+            os.killpg(self.pid, signal_number)
         return self._process.wait(TIMEOUT_S)
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def is_running(self) -> bool:
+        return self._process.poll() is None
 
     def get(self, path: str) -> requests.Response:
         """Send a GET request."""
@@ -87,24 +94,29 @@ class Server:
 
     def resident_bytes(self) -> int:
         """Return the process's resident memory. Needs Linux."""
-        pages = Path(f"/proc/{self._process.pid}/statm").read_text().split()[1]
+        pages = Path(f"/proc/{self.pid}/statm").read_text().split()[1]
         return int(pages) * os.sysconf("SC_PAGE_SIZE")
 
     def cpu_seconds(self) -> float:
         """Return the CPU time that the process has used. Needs Linux."""
-        user, system = Path(f"/proc/{self._process.pid}/stat").read_text().split()[13:15]
-        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        # /proc counts in steps of 10 ms, which is too coarse for one request. This is the id that
+        # C's clock_getcpuclockid() would return; Python lacks that function.
+        return time.clock_gettime(~self.pid << 3 | 2)
 
     def _is_listening(self) -> bool:
-        if self._process.poll() is not None:
-            raise RuntimeError(f"exited during startup: {' '.join(self._command)}")
+        if not self.is_running():
+            raise RuntimeError(f"exited during startup: {' '.join(self.command)}")
         with socket.create_connection((HOST, self.port)):
             return True
 
 
 @contextlib.contextmanager
 def run_cluster(
-    size: int, folder: Path | None = None, python: str = sys.executable, options: Sequence[str] = ()
+    size: int,
+    folder: Path | None = None,
+    python: str = sys.executable,
+    options: Sequence[str] = (),
+    checkout: Path = ROOT,
 ) -> Iterator[list[Server]]:
     """Run nodes with the same `options`. With a `folder`, each has a data file and log there."""
     ports = free_ports(size)
@@ -114,7 +126,7 @@ def run_cluster(
         for number, port in enumerate(ports, start=1):
             data = ["--data", str(folder / f"node{number}.db")] if folder else []
             log = folder / f"node{number}.log" if folder else Path(os.devnull)
-            command = [python, "counter_server.py", *peers, *data, *options]
+            command = [python, str(checkout / "counter_server.py"), *peers, *data, *options]
             nodes.append(stack.enter_context(Server(command, port, log)))
         synchronize(nodes)
         yield nodes

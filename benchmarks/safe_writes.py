@@ -6,14 +6,15 @@ three counters, and waits for the first node's disk and for a second node.
 
 import itertools
 import tempfile
+import time
 import uuid
+from collections.abc import Callable
 from datetime import datetime, timezone
 from functools import partial
 from pathlib import Path
 
-from clients import repeat
 from counter_client import Counters, Event, Meter
-from loads import BATCH_SIZE, Table, alternate, redis_server
+from loads import BATCH_SIZE, ROUND_S, Result, Table, alternate, percentile, redis_server
 from processes import HOST, run_cluster, wait_until
 from redis import Redis
 
@@ -80,3 +81,13 @@ def measure(rounds: int) -> Table:
         }
         results = alternate(contenders, rounds)
     return {call: {"1 thread": result} for call, result in results.items()}
+
+
+def repeat(call: Callable[[], object], events_per_call: int = 1) -> Result:
+    """Make a call as often as possible for one round."""
+    latencies = []
+    deadline = time.perf_counter() + ROUND_S
+    while (started_at := time.perf_counter()) < deadline:
+        call()
+        latencies.append(time.perf_counter() - started_at)
+    return Result(len(latencies) * events_per_call / ROUND_S, percentile(latencies, 99) * 1000)
