@@ -37,7 +37,7 @@ from counter.store.store import Store
 MIN_LARGE_BYTES = 1024  # the size of the body from which a write needs a slot
 
 # Threads share the CPU about equally. With fewer slots, syncs and saves take most of it, and with
-# more, they fall behind. docs/decisions/0014-admission-control.md has the measurements.
+# more, they fall behind. docs/decisions/0014-admission-control.md has the alternatives.
 SLOTS = 3
 
 MIN_WAIT_S = 0.5
