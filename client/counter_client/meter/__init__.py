@@ -15,7 +15,3 @@ from .meter import Meter
 from .usage import UsageKey
 
 __all__ = ["Event", "EventsRefused", "Meter", "Recorded", "RefusedEvent", "UsageKey"]
-
-# Job queues pickle results, and a pickle names the class's module. During a deploy, its reader may
-# still have version 5.1.0, which knows the class only as counter_client.meter.Recorded.
-Recorded.__module__ = __name__

@@ -188,7 +188,7 @@ class Meter:
         """Record any number of events as `record` would, and return their results in order.
 
         This is many times as fast, because up to 100 events share a request. Each request gets the
-        client's whole deadline. It needs nodes of version 5.2 or later.
+        client's whole deadline.
 
         After any `CounterError` other than `EventsRefused`, send all the events again, so keep them
         in a list rather than a generator. No event will count twice, even if you pass it with other

@@ -47,8 +47,6 @@ CLOCK_PROBLEMS = ("/problems/key-too-old", "/problems/time-in-future")
 # The members of a problem document that the client reads, and the types that each may have.
 PROBLEM_MEMBERS = {"type": (str,), "name": (str,), "count": (int,), "time": (int, float)}
 
-EVENTS_UNSUPPORTED = "POST /events was not found; upgrade the nodes to 5.2, and check any proxy"
-
 Fields = Mapping[str, Any]
 
 
@@ -230,8 +228,6 @@ def create_error(request: Request, response: Response, problem: Fields) -> Count
         return create_not_safe_yet(response)
     if status == HTTPStatus.REQUEST_TIMEOUT:
         return Unreachable(detail)
-    if status == HTTPStatus.NOT_FOUND and request.has_events:
-        return Refused(EVENTS_UNSUPPORTED)
     if status == HTTPStatus.SERVICE_UNAVAILABLE and problem_type != INTERRUPTED:
         if problem_type in UNAVAILABLE_PROBLEMS:
             return Unreachable(detail)

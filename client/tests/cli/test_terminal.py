@@ -150,7 +150,7 @@ def test_status_has_a_row_for_each_member_but_asks_only_listed_nodes(show, scrip
         peer | {"id": "b", "address": address, "state": "active", "reachable": True},
         peer | {"id": "c", "address": "gone:8080", "state": "dead", "reachable": False},
     ]
-    own = {"id": "a", "version": "1", "data": None, "problems": []}
+    own = {"id": "a", "version": "1", "data": None, "problems": [], "notices": []}
     listed = scripted_node(response(200, {"self": own, "peers": peers}))
 
     _heading, own_row, *other_rows = read_rows(show("status", "--servers", listed))

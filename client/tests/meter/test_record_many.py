@@ -179,12 +179,6 @@ def test_only_a_call_without_refusals_is_not_safe_yet(
         Meter(connect(node), "calls").record_many(new_events(MAX_EVENTS + 2))
 
 
-def test_an_older_node_has_to_be_upgraded(scripted_node, connect):
-    meter = Meter(connect(scripted_node(response(404))), "calls")
-    with pytest.raises(Refused, match="upgrade the nodes"):
-        meter.record_many(new_events(1))
-
-
 @pytest.mark.parametrize(
     ("failure", "expected"), [(response(503), Refused), (INTERRUPTED, MayHaveCounted)]
 )
