@@ -23,13 +23,12 @@ from ..client import Counters
 from ..errors import CounterError, NotSafeYet, Refused
 from ..keys import generate_key
 from ..names import strip_window
+from ..problems import Problem
 from ..transport.messages import Request
 from ..transport.results import Fields
 from ..values import AnyRow, Row, encode_batch
 from .base import KEY_TTL_S, Command
 from .output import ExitStatus, advise_retry, fail, show_progress, warn
-
-TOKEN_MISSING = "/problems/token-missing"
 
 
 class NodeStatus(NamedTuple):
@@ -92,7 +91,7 @@ class BulkClient(Counters):
         try:
             return self._read(Request("GET", path)).fields
         except Refused as error:
-            if error.type != TOKEN_MISSING:
+            if error.type != Problem.TOKEN_MISSING:
                 raise
             return None
 
@@ -129,11 +128,11 @@ def confirm_writes(counters: BulkClient, remedy: str) -> None:
                 is_safe = wait_for_copy(counters, name)
                 wait_for_all_writers(counters, name)
         except CounterError as error:
-            if error.type == TOKEN_MISSING:  # Anonymous callers may not use `after`.
+            if error.type == Problem.TOKEN_MISSING:  # Anonymous callers may not use `after`.
                 warn(f"cannot check the writes without a token; if a node has crashed, {remedy}")
                 return
             problem = f"all writes were accepted, but confirming them failed: {error}"
-            if error.type == "/problems/not-arrived":
+            if error.type == Problem.NOT_ARRIVED:
                 problem = "some writes cannot be found; a node may have crashed and lost them"
             fail(ExitStatus.MAY_HAVE_COUNTED, problem, advice)
 

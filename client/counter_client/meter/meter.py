@@ -27,6 +27,7 @@ from ..arguments import (
 )
 from ..client import Counters
 from ..errors import CounterError, NotCounted
+from ..problems import Problem
 from ..transport.results import Counted
 from ..values import Bounded, Time, WriteOptions, omit_single_ack
 from . import bulk, naming, spellings
@@ -47,17 +48,17 @@ VALID_NAME = re.compile(r"\w[\w.-]*")
 MAX_FAILED_ITERATORS = 1000
 
 # For these problem types, the node's error message is replaced with advice in the meter's terms.
-ADVICE_BY_PROBLEM = {
-    "/problems/key-reused": (
+ADVICE_BY_PROBLEM: dict[str, str] = {
+    Problem.KEY_REUSED: (
         "this id has been recorded with other values. To correct an event, record the difference "
         "with a new id"
     ),
-    "/problems/time-in-future": "`time` or `at` is in the future; check its time zone",
-    "/problems/keys-full": (
+    Problem.TIME_IN_FUTURE: "`time` or `at` is in the future; check its time zone",
+    Problem.KEYS_FULL: (
         "the nodes cannot remember more events: raise --max-idempotency-keys to three times the "
         "number of events in the meter's max_age of {days:g} days"
     ),
-    "/problems/key-too-old": (
+    Problem.KEY_TOO_OLD: (
         "the event is older than the meter's max_age of {days:g} days, so it may have counted "
         "before. If you are sure that it has not, pass the current time as `time`. To bill usage "
         "in its original period, also pass the original time as `at`"

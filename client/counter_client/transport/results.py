@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from ..errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refused, Unreachable
 from ..names import is_unique, unescape_formulas
+from ..problems import Problem
 from ..values import AnyRow, Count, Reason, Receipt, Row
 from .messages import Request, Response
 
@@ -23,26 +24,20 @@ NODE_CONTENT_TYPES = ("application/", "text/csv", "text/event-stream")
 PROBLEM_CONTENT_TYPE = "application/problem+json"  # Every error of a node has this type.
 
 # A node could not reach the peers that it needed for a fresh read or a strict write.
-PEER_PROBLEMS = ("/problems/peers-dead", "/problems/peers-late")
-
-# A node has become unavailable after it had counted some of a request's events.
-INTERRUPTED = "/problems/interrupted"
-
-# A node has more large writes than it can apply in time. It still serves all other requests.
-OVERLOADED = "/problems/overloaded"
+PEER_PROBLEMS = (Problem.PEERS_DEAD, Problem.PEERS_LATE)
 
 # Apart from INTERRUPTED, a node's 503 has one of these types. Any other 503 comes from a proxy.
 UNAVAILABLE_PROBLEMS = (
-    "/problems/not-ready",
-    "/problems/stopping",
-    "/problems/time-unknown",
-    "/problems/keys-full",
-    "/problems/connections-full",
-    OVERLOADED,
+    Problem.NOT_READY,
+    Problem.STOPPING,
+    Problem.TIME_UNKNOWN,
+    Problem.KEYS_FULL,
+    Problem.CONNECTIONS_FULL,
+    Problem.OVERLOADED,
 )
 
 # A node objects to a time in the request, and gives its own time in the member `time`.
-CLOCK_PROBLEMS = ("/problems/key-too-old", "/problems/time-in-future")
+CLOCK_PROBLEMS = (Problem.KEY_TOO_OLD, Problem.TIME_IN_FUTURE)
 
 # The members of a problem document that the client reads, and the types that each may have.
 PROBLEM_MEMBERS = {"type": (str,), "name": (str,), "count": (int,), "time": (int, float)}
@@ -228,14 +223,14 @@ def create_error(request: Request, response: Response, problem: Fields) -> Count
         return create_not_safe_yet(response)
     if status == HTTPStatus.REQUEST_TIMEOUT:
         return Unreachable(detail)
-    if status == HTTPStatus.SERVICE_UNAVAILABLE and problem_type != INTERRUPTED:
+    if status == HTTPStatus.SERVICE_UNAVAILABLE and problem_type != Problem.INTERRUPTED:
         if problem_type in UNAVAILABLE_PROBLEMS:
             return Unreachable(detail)
         if response.content_type.startswith("application/"):
             return GatewayUnavailable(detail)
-    if problem_type == "/problems/out-of-bounds":
+    if problem_type == Problem.OUT_OF_BOUNDS:
         return create_out_of_bounds(problem, detail)
-    if problem_type == "/problems/peers-dead" and not request.is_write:
+    if problem_type == Problem.PEERS_DEAD and not request.is_write:
         return Refused(detail)
     if 300 <= status < 500 or status == HTTPStatus.INSUFFICIENT_STORAGE:
         return Refused(detail)

@@ -21,6 +21,7 @@ from itertools import accumulate
 from typing import Any, NoReturn
 
 from ...errors import CounterError
+from ...problems import Problem
 from ...values import AnyRow, Receipt, Row
 from ..bulk import BulkClient, wait_for_copy
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, warn
@@ -28,9 +29,6 @@ from ..output import NOTHING_IMPORTED, ExitStatus, fail, warn
 DEFAULT_TTL_S = 7 * 86_400
 MAX_FOLDER_DEPTH = 4
 LONG_AGO = 1.0  # a Unix time
-
-KEY_REUSED = "/problems/key-reused"
-KEY_TOO_OLD = "/problems/key-too-old"
 
 
 @dataclass(frozen=True)
@@ -101,7 +99,7 @@ def check_key(counters: BulkClient, key: ImportKey) -> bool:
         try:
             is_tied |= send_tie(counters, key, folder, key_time=LONG_AGO).replayed
         except CounterError as error:
-            if find_last_problem(error) != KEY_TOO_OLD:
+            if find_last_problem(error) != Problem.KEY_TOO_OLD:
                 raise
     return is_tied
 
@@ -122,7 +120,7 @@ def send_tie(counters: BulkClient, key: ImportKey, folder: str, **options: Any) 
     try:
         return counters.write_rows([row], key=idempotency_key, key_ttl=key.ttl_s, **options)
     except CounterError as error:
-        if find_last_problem(error) == KEY_REUSED:
+        if find_last_problem(error) == Problem.KEY_REUSED:
             fail_because_key_is_taken(key)
         raise
 

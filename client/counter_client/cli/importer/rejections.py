@@ -3,17 +3,17 @@
 import sys
 from typing import NoReturn
 
+from ...problems import Problem
 from ...values import AnyRow, Reason, Rejection
 from ..output import NOTHING_IMPORTED, ExitStatus, excerpt, fail, is_terminal, warn
 
 MAX_SHOWN_AT_TERMINAL = 20
 MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
 
-WINDOW_EXPIRED = "/problems/window-expired"
-ADVICE_BY_PROBLEM = {
-    "/problems/counters-full": "raise the nodes' --max-counters",
-    "/problems/windows-full": "raise the nodes' --max-windows",
-    "/problems/not-allowed": "use a token that may write those counters",
+ADVICE_BY_PROBLEM: dict[str, str] = {
+    Problem.COUNTERS_FULL: "raise the nodes' --max-counters",
+    Problem.WINDOWS_FULL: "raise the nodes' --max-windows",
+    Problem.NOT_ALLOWED: "use a token that may write those counters",
 }
 CORRECT_THE_FILE = "correct the file"
 IF_IMPORTED_BEFORE = "if you have imported this file before, import only the rejected rows instead"
@@ -40,7 +40,7 @@ def fail_because_rows_are_rejected(
 
 
 def choose_remedy(reason: Reason) -> str:
-    if reason.type != WINDOW_EXPIRED:
+    if reason.type != Problem.WINDOW_EXPIRED:
         return ADVICE_BY_PROBLEM.get(reason.type, CORRECT_THE_FILE)
     # Raising --keep does not reopen a window that the nodes have already deleted. Only a node
     # knows whether that has happened, and it names the option only if it has not.

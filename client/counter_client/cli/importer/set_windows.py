@@ -18,9 +18,10 @@ from http import HTTPStatus
 from ...client import Counters
 from ...errors import Refused
 from ...names import has_windows, is_unique
+from ...problems import Problem
 from ...values import AnyRow, Rejection, Row
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
-from .rejections import HOW_TO_CORRECT_EVENTS, WINDOW_EXPIRED, describe_row, warn_of_rejections
+from .rejections import HOW_TO_CORRECT_EVENTS, describe_row, warn_of_rejections
 
 ZERO_DIGITS = str.maketrans("123456789", "000000000")
 
@@ -104,5 +105,7 @@ def list_suspects(accepted: list[Row], rejections: list[Rejection]) -> list[AnyR
     """
     names = {row.name for row in accepted if has_windows(row.name) and not is_unique(row.name)}
     return [
-        row for row, reason in rejections if row.name in names and reason.type != WINDOW_EXPIRED
+        row
+        for row, reason in rejections
+        if row.name in names and reason.type != Problem.WINDOW_EXPIRED
     ]

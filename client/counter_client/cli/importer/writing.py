@@ -14,8 +14,8 @@ from typing import NoReturn
 
 from ...client import Counters
 from ...errors import Refused
+from ...problems import Problem
 from ...values import AnyRow, Rejection, Row
-from ..bulk import TOKEN_MISSING
 from ..output import (
     NOTHING_IMPORTED,
     ExitStatus,
@@ -27,7 +27,7 @@ from ..output import (
 )
 from ..transfer import check_batch, send_batch
 from .checking import find_existing_counters
-from .key import KEY_REUSED, ImportKey
+from .key import ImportKey
 from .rejections import fail_on_new_rejections, warn_of_rejections
 
 ADDED_EARLIER = (
@@ -162,7 +162,7 @@ def add_batch(
             counters, rows, atomic=not rejected, key=key.for_batch(index), key_ttl=key.ttl_s
         )
     except Refused as error:
-        if error.type == KEY_REUSED:
+        if error.type == Problem.KEY_REUSED:
             return Outcome.ADDED_OR_SKIPPED_EARLIER
         raise
 
@@ -189,7 +189,7 @@ def find_missing_counter(counters: Counters, rows: list[AnyRow]) -> str | None:
         try:
             existing = set(find_existing_counters(counters, rows, fresh=fresh))
         except Refused as error:
-            if error.type == TOKEN_MISSING:  # An anonymous caller may not list counters.
+            if error.type == Problem.TOKEN_MISSING:  # An anonymous caller may not list counters.
                 return None
             raise
         rows = [row for row in rows if row.name not in existing]
