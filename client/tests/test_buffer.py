@@ -360,7 +360,7 @@ def test_a_retry_keeps_its_time_when_the_cluster_clock_moves(scripted_node, conn
     buffer = counters.buffer(interval=60)
     buffer.add("visits@1h")
     assert not buffer.flush(60)
-    counters._clock.check(now + 3600, asked_at=now)
+    counters.transport.clock.check(now + 3600, asked_at=now)
     assert buffer.flush(60)
     _time, first, retry, *_ = node.requests
     assert retry.body == first.body

@@ -27,7 +27,7 @@ def test_forks_share_no_connections(shared_node, connect):
 
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_child_does_not_wait_for_the_lock_of_its_parents_pool(counters):
-    [node] = counters._failover.nodes
+    [node] = counters.transport.failover.nodes
     with node._pool.get().pool.mutex:  # as if another thread were taking a connection
         child = os.fork()
         if child == 0:

@@ -37,11 +37,12 @@ from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
 from ..arguments import to_float
-from ..client import PAGE_SIZE, STRICT_KEY_TTL_S, Counters
+from ..client import PAGE_SIZE, Counters
 from ..errors import NotSafeYet, Refused, Unreachable
 from ..keys import generate_key
 from ..meter import EventsRefused
 from ..process import ProcessLocal
+from ..transport.transport import STRICT_KEY_TTL_S
 
 log = logging.getLogger("counter_client")
 

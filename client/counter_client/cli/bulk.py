@@ -24,8 +24,9 @@ from ..errors import CounterError, NotSafeYet, Refused
 from ..keys import generate_key
 from ..names import strip_window
 from ..problems import Problem
-from ..transport.messages import Request
+from ..transport.messages import Request, Response
 from ..transport.results import Fields
+from ..transport.transport import Transport
 from ..values import AnyRow, Row, encode_batch
 from .base import KEY_TTL_S, Command
 from .output import ExitStatus, advise_retry, fail, show_progress, warn
@@ -45,14 +46,18 @@ class NodeStatus(NamedTuple):
     has_data_file: bool
 
 
-class BulkClient(Counters):
-    """A client that remembers enough about its writes to confirm them later. Not thread-safe."""
+class RecordingTransport(Transport):
+    """A transport that remembers enough about its writes to confirm them later. Not thread-safe."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.last_ids: dict[str, str] = {}  # The id of the last write, by writer id.
         self.written_name: str | None = None  # A plain name that the token may read and write.
-        self._on_write = self._remember
+
+    def write(self, request: Request, **options: Any) -> Response:
+        response = super().write(request, **options)
+        self._remember(response.fields)
+        return response
 
     def _remember(self, fields: Fields) -> None:
         if write_id := fields.get("id"):  # A dry run has no id.
@@ -64,10 +69,18 @@ class BulkClient(Counters):
             names = [fields["name"]] if "name" in fields else fields["counts"]
             self.written_name = next(map(strip_window, names), self.written_name)
 
+
+class BulkClient(Counters):
+    """The client of a `BulkCommand`, whose writes `confirm_writes` can check. Not thread-safe."""
+
+    transport_class = RecordingTransport
+    transport: RecordingTransport
+
     def delete_batch(self, rows: list[AnyRow], **options: Any) -> None:
         """Erase the counters of some rows atomically. Each row has the amount 0 and no time."""
         body, _ordered_rows = encode_batch(rows)
-        self._write(Request("POST", "/increments", query={"mode": "delete"}, body=body), **options)
+        request = Request("POST", "/increments", query={"mode": "delete"}, body=body)
+        self.transport.write(request, **options)
 
     def read_write_prefixes(self) -> list[str]:
         """Return the prefixes that the token may write, or [] for an anonymous caller."""
@@ -83,13 +96,13 @@ class BulkClient(Counters):
                 reaches_peer=any(peer["reachable"] for peer in peers),
                 has_data_file=status["self"]["data"] is not None,
             )
-        ready = self._read(Request("GET", "/readyz")).fields
+        ready = self.transport.read(Request("GET", "/readyz")).fields
         return NodeStatus(not ready["alone"], reaches_peer=None, has_data_file="data" in ready)
 
     def _read_with_token(self, path: str) -> Fields | None:
         """Return the response to a GET, or None if the nodes have tokens and we have sent none."""
         try:
-            return self._read(Request("GET", path)).fields
+            return self.transport.read(Request("GET", path)).fields
         except Refused as error:
             if error.type != Problem.TOKEN_MISSING:
                 raise
@@ -117,11 +130,11 @@ def confirm_writes(counters: BulkClient, remedy: str) -> None:
         try:
             # A run that has found nothing left to write needs the barrier too. The run before it
             # may have failed right here, and left its writes in the memory of a single node.
-            name = counters.written_name or find_writable_name(counters)
+            name = counters.transport.written_name or find_writable_name(counters)
             if name is None:
                 return
             is_safe = wait_for_copy(counters, name)
-            if len(counters.last_ids) > 1:
+            if len(counters.transport.last_ids) > 1:
                 # A barrier covers only what its node has. So have the node fetch the writes that
                 # went elsewhere, and check once more in case the second barrier fails over.
                 wait_for_all_writers(counters, name)
@@ -148,7 +161,7 @@ def find_writable_name(counters: BulkClient) -> str | None:
 def wait_for_all_writers(counters: BulkClient, name: str) -> None:
     """Wait until a node has all of the command's writes. `name` is any readable counter."""
     # count() would put the name in the path, which a proxy may refuse or rewrite.
-    counters.count_many([name], after=",".join(counters.last_ids.values()))
+    counters.count_many([name], after=",".join(counters.transport.last_ids.values()))
 
 
 def wait_for_copy(counters: BulkClient, name: str) -> bool:

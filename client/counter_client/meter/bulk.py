@@ -9,10 +9,10 @@ import math
 from collections.abc import Iterator
 from http import HTTPStatus
 
-from ..client import Counters
 from ..errors import MayHaveCounted, NotCounted, NotSafeYet
 from ..transport import results
 from ..transport.messages import Request
+from ..transport.transport import Transport
 from ..values import MAX_BATCH_BYTES, NO_KEY, WriteOptions, to_text
 from .events import Batch
 
@@ -25,9 +25,9 @@ SOME_REFUSED = (
 )
 
 
-def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
+def encode_event(transport: Transport, batch: Batch, key_ttl: float) -> str:
     """Return an event as JSON. Raises TypeError or ValueError if no request could carry it."""
-    key = counters._create_key(batch.key, ttl=key_ttl, first_sent_at=batch.time)
+    key = transport.create_key(batch.key, ttl=key_ttl, first_sent_at=batch.time)
     clock_offset = key.pinned_clock_offset
     assert clock_offset is not None, "a key that is dated by its caller has a fixed offset"
     fields = {
@@ -44,7 +44,7 @@ def encode_event(counters: Counters, batch: Batch, key_ttl: float) -> str:
 
 
 def send_events(
-    counters: Counters, events: list[str], options: WriteOptions, *, has_refusals: bool
+    transport: Transport, events: list[str], options: WriteOptions, *, has_refusals: bool
 ) -> list[results.Outcome]:
     """Send encoded events in order, and return the new counts or the error of each.
 
@@ -60,7 +60,7 @@ def send_events(
         body = f'{{"events": [{",".join(group)}]}}'.encode()
         request = Request("POST", "/events", body=body, has_events=True)
         try:
-            response = counters._write(request, **(options | WriteOptions(key=NO_KEY)))
+            response = transport.write(request, **(options | WriteOptions(key=NO_KEY)))
         except NotCounted as error:
             if outcomes:
                 raise _partly_recorded(f"{SOME_UNSENT}: {error}", error) from error

@@ -224,14 +224,14 @@ class Meter:
         for index, event in enumerate(events):
             try:
                 batch = build_batch(self._schema, event)
-                encoded.append(bulk.encode_event(self._counters, batch, key_ttl))
+                encoded.append(bulk.encode_event(self._counters.transport, batch, key_ttl))
                 batches[index] = batch
             except (TypeError, ValueError) as error:
                 refused.append(RefusedEvent(index, event, error))
 
         try:
             outcomes = bulk.send_events(
-                self._counters, encoded, self._write_options, has_refusals=bool(refused)
+                self._counters.transport, encoded, self._write_options, has_refusals=bool(refused)
             )
         except NotCounted as error:
             self._add_advice(error)
@@ -399,7 +399,7 @@ class Meter:
         """
         require_aware_time(time)
         key_ttl = self._max_age.total_seconds()
-        dated_key = self._counters._create_key(key, ttl=key_ttl, first_sent_at=time)
+        dated_key = self._counters.transport.create_key(key, ttl=key_ttl, first_sent_at=time)
         options = self._write_options | WriteOptions(key=dated_key, strict=strict)
         try:
             counts = self._counters.increment_many(batch, at=at, **options)

@@ -1,5 +1,6 @@
-"""Gets a request to a node, and its response back. A call passes through the first three modules.
+"""Gets a request to a node, and its response back. A call passes through the first four modules.
 
+transport.py  Applies the call's options to the request.
 failover.py   Tries one node after another until the request succeeds.
 node.py       Makes one attempt at one node, and tracks the node's health.
 results.py    Turns the response into a return value or an exception.

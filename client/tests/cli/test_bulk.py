@@ -7,9 +7,9 @@ import sqlite3
 from unittest.mock import Mock
 
 import pytest
-from counter_client import Counters
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
+from counter_client.transport.transport import Transport
 from import_options import add, advised
 from log_lines import day, log_line
 from scripted_node import COUNTED, INCREMENT_ID, response
@@ -56,12 +56,12 @@ class CrashingNode:
 
     def crash_after(self, *numbers, loses_write=True):
         """Crash between each of these writes and the next. The first write is number 1."""
-        write = Counters._write
+        write = Transport.write
         next_number = itertools.count(1)
 
-        def write_between_crashes(counters, request, **options):
+        def write_between_crashes(transport, request, **options):
             if not changes_counts(request):
-                return write(counters, request, **options)
+                return write(transport, request, **options)
             number = next(next_number)
             if number - 1 in numbers:
                 self.kill()
@@ -70,9 +70,9 @@ class CrashingNode:
                 self.start()
             copy_database(self._file, self._copy)
             # With `durable`, the data file always has exactly the writes that have been made.
-            return write(counters, request, **options | {"durable": True})
+            return write(transport, request, **options | {"durable": True})
 
-        self._monkeypatch.setattr(Counters, "_write", write_between_crashes)
+        self._monkeypatch.setattr(Transport, "write", write_between_crashes)
 
 
 @pytest.fixture

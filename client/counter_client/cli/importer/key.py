@@ -108,8 +108,8 @@ def tie_key(counters: BulkClient, key: ImportKey) -> None:
     """Tie a key to its rows in a way that survives a crash, or exit if it is tied to others."""
     for folder in key.folders:
         send_tie(counters, key, folder)
-    if counters.written_name:
-        wait_for_copy(counters, counters.written_name)
+    if counters.transport.written_name:
+        wait_for_copy(counters, counters.transport.written_name)
     else:
         warn("without a token, --key protects only a second run that has exactly the same rows")
 
