@@ -5,9 +5,10 @@ import re
 from datetime import date, datetime, timedelta
 from typing import NamedTuple
 
+from ..months import MONTH, next_month
+
 RELATIVE_TIMES = ("today", "yesterday", "this-month", "last-month")
 
-MONTH = re.compile("[0-9]{4}-[0-9]{2}")
 DAY = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}")
 WIDTH = re.compile(r"[0-9]+(?P<unit>mo|[smhdw])")
 FORMATS_BY_UNIT = {
@@ -35,8 +36,7 @@ def to_period(time: str) -> Period | None:
             next_day = date.fromisoformat(time) + timedelta(days=1)
             return Period(time, next_day.isoformat())
         if MONTH.fullmatch(time):
-            in_next_month = date.fromisoformat(f"{time}-01") + timedelta(days=31)
-            return Period(time, f"{in_next_month:%Y-%m}")
+            return Period(time, next_month(time))
     return None
 
 

@@ -6,14 +6,13 @@ request, or the whole call, can be repeated, even with the events in another ord
 
 import json
 import math
-from collections.abc import Iterator
 from http import HTTPStatus
 
 from ..errors import MayHaveCounted, NotCounted, NotSafeYet
 from ..transport import results
 from ..transport.messages import Request
 from ..transport.transport import Transport
-from ..values import MAX_BATCH_BYTES, NO_KEY, WriteOptions, to_text
+from ..values import MAX_BATCH_BYTES, NO_KEY, WriteOptions, split_batches, to_text
 from .events import Batch
 
 MAX_EVENTS = 100  # Nodes refuse more in one request.
@@ -45,7 +44,7 @@ def encode_event(transport: Transport, batch: Batch, key_ttl: float) -> str:
 
 def send_events(
     transport: Transport, events: list[str], options: WriteOptions, *, has_refusals: bool
-) -> list[results.Outcome]:
+) -> list[results.CountedOrError]:
     """Send encoded events in order, and return the new counts or the error of each.
 
     Args:
@@ -55,8 +54,8 @@ def send_events(
         CounterError: A request has failed. If some events may have counted while others were
             refused or not sent, this is `MayHaveCounted`, whatever the request's own error was.
     """
-    outcomes: list[results.Outcome] = []
-    for group in _split(events):
+    outcomes: list[results.CountedOrError] = []
+    for group in split_batches(events, MAX_EVENTS, count_bytes=len):
         body = f'{{"events": [{",".join(group)}]}}'.encode()
         request = Request("POST", "/events", body=body, has_events=True)
         try:
@@ -74,21 +73,6 @@ def send_events(
         outcomes += results.parse_outcomes(request, response)
         has_refusals = has_refusals or response.status == HTTPStatus.MULTI_STATUS
     return outcomes
-
-
-def _split(events: list[str]) -> Iterator[list[str]]:
-    """Split encoded events, in order, into lists that each fit in one request."""
-    group: list[str] = []
-    group_bytes = 0
-    for event in events:
-        if len(group) == MAX_EVENTS or group_bytes + len(event) > MAX_BATCH_BYTES:
-            yield group
-            group = []
-            group_bytes = 0
-        group.append(event)
-        group_bytes += len(event)
-    if group:
-        yield group
 
 
 def _partly_recorded(message: str, cause: NotCounted | NotSafeYet) -> MayHaveCounted:

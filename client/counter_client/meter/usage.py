@@ -9,15 +9,14 @@ the writes of all known nodes, and it guards against three other ways of missing
 """
 
 import logging
-import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from datetime import datetime, timedelta
 from typing import Any
 
 from ..arguments import require_time, require_type, to_integer, to_list
 from ..client import Counters
 from ..errors import Refused
+from ..months import MONTH, next_month
 from ..names import UNIQUE_SUFFIX, is_unique
 from ..values import ReadOptions, Time
 from . import spellings
@@ -26,7 +25,6 @@ from .periods import Selection
 
 log = logging.getLogger("counter_client")
 
-MONTH = re.compile("[0-9]{4}-[0-9]{2}")
 
 UsageKey = tuple[str, ...]  # A customer, followed by the value of each dimension.
 
@@ -155,8 +153,7 @@ def _period_options(period: str, at: Time) -> ReadOptions:
     """Return the options for a fresh read of one period, or of all the days in a month."""
     require_time("at", at)
     if _width_to_read(period, at) != period:
-        in_next_month = datetime.fromisoformat(f"{at}-01") + timedelta(days=31)
-        return ReadOptions(start=at, end=f"{in_next_month:%Y-%m}", fresh=True)
+        return ReadOptions(start=at, end=next_month(f"{at}"), fresh=True)
     return ReadOptions(at=at, fresh=True)
 
 

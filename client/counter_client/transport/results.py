@@ -52,7 +52,7 @@ class Counted(NamedTuple):
     replayed: bool
 
 
-Outcome = Counted | CounterError  # What has become of one event.
+CountedOrError = Counted | CounterError  # What has become of one event.
 
 
 # Return values
@@ -81,9 +81,9 @@ def parse_receipt(response: Response, rows: list[AnyRow]) -> Receipt:
     return Receipt(rejected=rejected, replayed=response.is_replay, confirmed=is_confirmed)
 
 
-def parse_outcomes(request: Request, response: Response) -> list[Outcome]:
+def parse_outcomes(request: Request, response: Response) -> list[CountedOrError]:
     """Return the new counts or the error of each event in a response to POST /events."""
-    outcomes: list[Outcome] = []
+    outcomes: list[CountedOrError] = []
     for fields in response.fields["events"]:
         if fields["status"] == HTTPStatus.OK:
             outcomes.append(Counted(fields["counts"], fields.get("replayed", False)))

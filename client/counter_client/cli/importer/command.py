@@ -33,7 +33,7 @@ from .key import DEFAULT_TTL_S, check_key, create_key, tie_key
 from .reading import read_rows
 from .rejections import fail_because_rows_are_rejected, warn_of_rejections
 from .set_windows import add_up_shared_windows, fail_if_a_window_is_partly_rejected, list_suspects
-from .writing import Outcome, add_batches, report, set_batches
+from .writing import RowFate, add_batches, report, set_batches
 
 RUN_AGAIN = "run the same command again"
 
@@ -175,7 +175,7 @@ def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_
 
     with advise_retry(f"stopped; to finish, {RUN_AGAIN}"):
         summary = set_batches(counters, row_batches, RUN_AGAIN)
-        summary.record(Outcome.IMPORTED, len(rejections), rejections)
+        summary.record(RowFate.IMPORTED, len(rejections), rejections)
         confirm_writes(counters, RUN_AGAIN)
         report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
 

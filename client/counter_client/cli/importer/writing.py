@@ -45,7 +45,7 @@ SKIPPED_EARLIER = (
 )
 
 
-class Outcome(enum.Enum):
+class RowFate(enum.Enum):
     """What happened to a row. Each value completes an output line such as "rows imported: 12"."""
 
     IMPORTED = "imported"
@@ -59,17 +59,17 @@ class Outcome(enum.Enum):
 class Summary:
     """How many rows of a file had each outcome, and why the skipped rows were rejected."""
 
-    outcomes: Counter[Outcome] = field(default_factory=Counter)
+    outcomes: Counter[RowFate] = field(default_factory=Counter)
     skipped: list[Rejection] = field(default_factory=list)
 
-    def record(self, outcome: Outcome, row_count: int, rejections: list[Rejection]) -> None:
+    def record(self, outcome: RowFate, row_count: int, rejections: list[Rejection]) -> None:
         """Record the outcome of a batch. `row_count` includes its rejected rows."""
-        if outcome is Outcome.ADDED_OR_SKIPPED_EARLIER:
+        if outcome is RowFate.ADDED_OR_SKIPPED_EARLIER:
             # Do not count any rows as skipped: the earlier run may have added those rejected now.
             self.outcomes[outcome] += row_count
         else:
             self.outcomes[outcome] += row_count - len(rejections)
-            self.outcomes[Outcome.SKIPPED] += len(rejections)
+            self.outcomes[RowFate.SKIPPED] += len(rejections)
             self.skipped += rejections
 
     def advise_on_stop(self, remedy: str) -> str:
@@ -85,7 +85,7 @@ def set_batches(counters: Counters, row_batches: list[list[AnyRow]], remedy: str
         for batch in row_batches:
             with exit_if_batch_fails(counters, batch, summary.advise_on_stop(remedy), replace=True):
                 send_batch(counters, batch, replace=True, atomic=True)
-            summary.record(Outcome.IMPORTED, len(batch), rejections=[])
+            summary.record(RowFate.IMPORTED, len(batch), rejections=[])
             advance(len(batch))
     return summary
 
@@ -123,8 +123,8 @@ def add_batches(
                 outcome = add_batch(counters, batch, rejected, key, index)
 
                 # If the earlier run has skipped other rows, their counters may never have existed.
-                is_replay = outcome is not Outcome.IMPORTED
-                if outcome is Outcome.ADDED_EARLIER or (is_replay and is_first_load):
+                is_replay = outcome is not RowFate.IMPORTED
+                if outcome is RowFate.ADDED_EARLIER or (is_replay and is_first_load):
                     counted_rows = [row for row in batch if row.amount and row not in rejected]
                     if name := find_missing_counter(counters, counted_rows):
                         fail_because_counter_was_deleted(name, summary)
@@ -148,7 +148,7 @@ def exit_if_batch_fails(
 
 def add_batch(
     counters: Counters, batch: list[AnyRow], rejected: set[AnyRow], key: ImportKey, index: int
-) -> Outcome:
+) -> RowFate:
     """Add a batch's rows, except for the `rejected` ones, unless an earlier run has sent it."""
     # Send each rejected row with a count of 0 instead of omitting it. Suppose that one run skips
     # the row "a,5" and a second run does not. They send a=0 and a=5 under the same idempotency key,
@@ -163,18 +163,18 @@ def add_batch(
         )
     except Refused as error:
         if error.type == Problem.KEY_REUSED:
-            return Outcome.ADDED_OR_SKIPPED_EARLIER
+            return RowFate.ADDED_OR_SKIPPED_EARLIER
         raise
 
     expected: set[AnyRow] = set(placeholders.values())
     if receipt.replayed and not expected.issuperset(row for row, _reason in receipt.rejected):
-        return Outcome.ADDED_OR_SKIPPED_EARLIER  # The earlier run left out rows that we would add.
+        return RowFate.ADDED_OR_SKIPPED_EARLIER  # The earlier run left out rows that we would add.
     advice = (
         f"stopped; to finish, run the command with {key.options} --skip-rejected,"
         " and then add a file with only the rows above"
     )
     fail_on_new_rejections(receipt.rejected, expected, advice)
-    return Outcome.ADDED_EARLIER if receipt.replayed else Outcome.IMPORTED
+    return RowFate.ADDED_EARLIER if receipt.replayed else RowFate.IMPORTED
 
 
 def find_missing_counter(counters: Counters, rows: list[AnyRow]) -> str | None:
@@ -202,7 +202,7 @@ def fail_because_counter_was_deleted(name: str, summary: Summary) -> NoReturn:
         "to load the rows again, use --add with a new --key;"
         " first remove the rows of any counters that still exist, or they count twice"
     )
-    if imported := summary.outcomes[Outcome.IMPORTED]:
+    if imported := summary.outcomes[RowFate.IMPORTED]:
         fail(ExitStatus.MAY_HAVE_COUNTED, problem, f"rows imported: {imported:,}", advice)
     fail(ExitStatus.REFUSED, problem, f"{NOTHING_IMPORTED}; {advice}")
 
@@ -210,7 +210,7 @@ def fail_because_counter_was_deleted(name: str, summary: Summary) -> NoReturn:
 def report(summary: Summary, rerun: str, *, replace: bool, skip_rejected: bool) -> None:
     """Print the result of an import, and fail if rows may be missing without --skip-rejected."""
     outcomes = summary.outcomes
-    shown = [outcome for outcome in Outcome if outcomes[outcome] or outcome is Outcome.IMPORTED]
+    shown = [outcome for outcome in RowFate if outcomes[outcome] or outcome is RowFate.IMPORTED]
     lines = [f"rows {outcome.value}: {outcomes[outcome]:,}" for outcome in shown]
     print_write_result("\n".join(lines))
 
@@ -218,9 +218,9 @@ def report(summary: Summary, rerun: str, *, replace: bool, skip_rejected: bool) 
         warn_of_rejections(summary.skipped, rerun)
         warn(HOW_TO_SET_SKIPPED if replace else HOW_TO_ADD_SKIPPED)
 
-    if outcomes[Outcome.ADDED_OR_SKIPPED_EARLIER]:
+    if outcomes[RowFate.ADDED_OR_SKIPPED_EARLIER]:
         if not skip_rejected:
             fail(ExitStatus.REFUSED, SKIPPED_EARLIER)
         warn(SKIPPED_EARLIER)
-    elif outcomes[Outcome.ADDED_EARLIER] and not outcomes[Outcome.IMPORTED]:
+    elif outcomes[RowFate.ADDED_EARLIER] and not outcomes[RowFate.IMPORTED]:
         warn(ADDED_EARLIER)
