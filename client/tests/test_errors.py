@@ -36,3 +36,10 @@ def test_the_type_of_an_error_is_a_plain_string(scripted_node, connect):
 
 def test_the_nodes_know_every_problem_type_of_the_client():
     assert set(Problem) <= {f"/problems/{reason.problem_type}" for reason in Reason}
+
+
+def test_retry_after_may_be_weeks(scripted_node, connect):
+    node = scripted_node(response(409, {"type": "/problems/out-of-bounds"}, Retry_After=2_592_000))
+    with pytest.raises(Refused) as caught:
+        connect(node).increment("x@1mo", max=1)
+    assert caught.value.retry_after == 2_592_000

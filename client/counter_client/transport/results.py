@@ -281,6 +281,7 @@ def describe_problem(request: Request, response: Response) -> str:
 
 def parse_retry_after(response: Response) -> float:
     """Return how many seconds the Retry-After header asks the client to wait."""
+    # urllib3's Retry.parse_retry_after() returns six hours at most, but a limit may reset in weeks.
     value = response.headers.get("Retry-After", "")
     if value.isdecimal():
         return float(value)
