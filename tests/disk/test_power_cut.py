@@ -79,7 +79,7 @@ def test_a_backup_survives_a_power_cut(disk, tmp_path, start_process):
     assert node.client.post("/increment?durable=true&timeout=60").json()["durable"]
 
     with mounted(disk) as folder:
-        run_program(sys.executable, PROGRAM, "--data", data, "--backup", folder / "backup.db")
+        run_program(sys.executable, PROGRAM, "backup", folder / "backup.db", "--data", data)
         cut_power(folder)
 
     with mounted(disk) as folder:

@@ -67,8 +67,11 @@ def test_error_mentions_a_lock_file_that_cannot_be_opened(run, stopped):
     assert "cannot use a.db or its lock file" in run("backup new.db --data a.db").stderr
 
 
-def test_old_option_still_copies_silently(run, stopped):
-    assert run("--data a.db --backup new.db") == (0, "", "")
+def test_backup_is_not_an_option(run, stopped, capfd):
+    """A job that passes it must fail, and not start a node on the data file."""
+    with pytest.raises(SystemExit, match="2"):
+        run("--data a.db --backup new.db")
+    assert "unrecognized arguments: --backup new.db; see --help" in capfd.readouterr().err
 
 
 def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):

@@ -313,11 +313,12 @@ def test_root_does_not_replace_the_file_of_another_user(run, command):
 
 @as_root
 @pytest.mark.parametrize(
-    "line", ["restore a.db --data new.db", "--data a.db --backup new.db", "export a.db"]
+    ("line", "status"),
+    [("restore a.db --data new.db", 0), ("backup new.db --data a.db", 3), ("export a.db", 0)],
 )
-def test_root_may_read_the_file_of_another_user(run, line):
+def test_root_may_read_the_file_of_another_user(run, line, status):
     os.chown("a.db", 1234, 5678)
-    assert run(line).status == 0
+    assert run(line).status == status
 
 
 @as_root
