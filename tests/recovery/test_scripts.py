@@ -107,7 +107,10 @@ def test_roll_out_stops_if_the_pods_would_get_a_longer_tag(tag, status):
 
 
 def roll_out(base, *, pods, secret):
-    """Run kubernetes/roll-out, given the options of the running pods and the data of the Secret."""
+    """Run kubernetes/roll-out, given the options of the running pods and the data of the Secret.
+
+    In `base`, the words delete-tokens and COUNTER_INSECURE stand for patches of the pods' options.
+    """
     Path("kustomization.yaml").write_text(f"resources: [{base}]")
     line = f"""
         docker() {{ :; }}
@@ -116,7 +119,7 @@ def roll_out(base, *, pods, secret):
                 "get statefulset"*) printf '{pods}';;
                 "get secret"*) printf '{secret}';;
                 kustomize*)
-                    grep -q no-tokens kustomization.yaml ||
+                    grep -q delete-tokens kustomization.yaml ||
                         echo '{{name: COUNTER_TOKEN_FILE, value: /run/secrets/counter/tokens}}'
                     grep -o COUNTER_INSECURE kustomization.yaml
                     printf '%s\\n' COUNTER_HOST 'image: example/counter:2';;
@@ -132,7 +135,7 @@ def roll_out(base, *, pods, secret):
 @pytest.mark.parametrize(
     ("pods", "base"),
     [
-        ("COUNTER_HOST", "kubernetes/no-tokens, with-COUNTER_INSECURE"),
+        ("COUNTER_HOST", "delete-tokens, with-COUNTER_INSECURE"),
         ("COUNTER_TOKEN_FILE", "kubernetes/base"),
     ],
 )
@@ -147,9 +150,9 @@ def test_roll_out_switches_tokens_neither_on_nor_off(pods, base):
     ("base", "pods", "secret", "error"),
     [
         ("../my-overlay", "COUNTER_HOST", '"secret"', "this would switch on tokens"),
-        ("kubernetes/no-tokens", "COUNTER_TOKEN_FILE", '"secret"', "this would switch off tokens"),
+        ("delete-tokens", "COUNTER_TOKEN_FILE", '"secret"', "this would switch off tokens"),
         ("kubernetes/base", "COUNTER_HOST", '"secret"', "this would switch on tokens"),
-        ("kubernetes/no-tokens", "COUNTER_HOST", '"secret"', "the pods would not start"),
+        ("delete-tokens", "COUNTER_HOST", '"secret"', "the pods would not start"),
         ("kubernetes/base", "", '"secret"', "the Secret counter has no tokens"),
         ("kubernetes/base", "COUNTER_TOKEN_FILE", '"secret"', "the Secret counter has no tokens"),
         ("kubernetes/base", "", "", "create the files secret and tokens"),
