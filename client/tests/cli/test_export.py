@@ -103,7 +103,7 @@ def test_any_export_imports_to_the_same_counts(run, connect, tmp_path, seed):
     assert len(exported.splitlines()) > 200
 
 
-@pytest.mark.parametrize("name", ["Total", "total", "Sum", "Total Result", "Totals:"])
+@pytest.mark.parametrize("name", ["Total", "total", "Sum", "Total Result", "Totals:", "All"])
 def test_a_counter_that_looks_like_a_total_comes_back(run, load, connect, counter_node, name):
     with run_node() as source:
         connect(source).increment_many({"A": 2, "B": 3, name: 5})

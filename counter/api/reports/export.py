@@ -39,9 +39,11 @@ BEFORE_FORMULA = re.compile(
     """,
     re.VERBOSE,
 )
-# `counter import` would drop the spaces before an unquoted name, and would take an unquoted Total
-# for the sum below a spreadsheet's table.
-MISREAD_WITHOUT_QUOTES = re.compile(" |(grand )?(totals?|sum)([ :]|$)", re.IGNORECASE)
+# Around an unquoted name, `counter import` would take spaces for padding and a byte-order mark for
+# the start of a file. And it would take an unquoted Total for the sum below a spreadsheet's table.
+MISREAD_WITHOUT_QUOTES = re.compile(
+    "[ \ufeff]|.* $|(grand )?(totals?|sum|all)([ :]|$)", re.IGNORECASE
+)
 
 
 class StartLabels(dict[int, str]):

@@ -138,7 +138,9 @@ def test_reports_cover_only_what_a_token_may_read(start_with_tokens):
     assert "b/" not in node.get("/counts?format=csv").text
 
 
-@pytest.mark.parametrize("name", [" indented", "Total", "grand total:"])
+@pytest.mark.parametrize(
+    "name", [" indented", "padded ", "\ufeffmarked", "All", "Total", "grand total:"]
+)
 def test_csv_quotes_a_name_that_an_import_would_misread(node, name):
     node.post("/increments", json={name: 5})
     assert f'\n"{name}",,5\n' in node.get("/counts?format=csv").text

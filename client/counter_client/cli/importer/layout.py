@@ -21,8 +21,10 @@ COLUMN_NAMES = ("name", "start", "count")
 # Even if JSON takes 12 bytes for each of its characters, such a row fits in one request.
 MAX_NAME_AND_START_LENGTH = 5000
 
-NUMBER = re.compile(r"[-+]?[0-9][0-9.,' ]*([eE][-+]?[0-9]+)?")
+NUMBER = re.compile(r"[-+]?[0-9][0-9.,'_ ]*([eE][-+]?[0-9]+)?")
 WINDOW = re.compile(r"@[0-9]+(mo|[smhdw])\b")
+# Such as orders;1200,00 or orders|1,200, where the comma may be a part of the count.
+COMMA_IN_COUNT = re.compile(r"[^,]*(?P<separator>[;|]) *[-+]?[0-9][0-9.]*(,0+|(,[0-9]{3})+)\s*")
 UNQUOTED_THOUSANDS = "a count such as 1,200 must be written as 1200"
 
 Record = tuple[str, Start, int]  # The name, start and count in one row of the file.
@@ -54,8 +56,15 @@ def find_layout(lines: list[str]) -> Layout:
             require_titles(lines[:index])
             return Layout(separator, title_lines=index)
 
-    rows = (line for line in lines[first:] if line.strip(f'{SEPARATORS}" \n'))
-    return Layout(choose_separator(next(rows, lines[-1]), separators), title_lines=first)
+    rows = [line for line in lines[first:] if line.strip(f'{SEPARATORS}" \n')] or lines[-1:]
+    if not declared and all(map(COMMA_IN_COUNT.fullmatch, rows)):
+        other = COMMA_IN_COUNT.sub(r"\g<separator>", rows[0])
+        raise BadLine(
+            lines.index(rows[0]) + 1,
+            f"{quote_cell(rows[0].strip())} may be separated by commas or by '{other}';"
+            f" add a header, such as name{other}count",
+        )
+    return Layout(choose_separator(rows[0], separators), title_lines=first)
 
 
 def choose_separator(line: str, separators: str) -> str:
@@ -100,8 +109,7 @@ def is_header(cells: list[str]) -> bool:
 
 
 def list_labels(cells: list[str]) -> list[str]:
-    # If several files are concatenated, each header may begin with a byte-order mark.
-    return [cell.strip('\ufeff" \t').lower() for cell in drop_empty_end(cells)]
+    return [cell.strip('" \t').lower() for cell in drop_empty_end(cells)]
 
 
 def drop_empty_end(cells: list[str]) -> list[str]:

@@ -1,9 +1,8 @@
 """Reads the CSV file of `counter import`, and adds up the rows of each name and start."""
 
 import csv
-import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, islice
 from typing import TextIO
@@ -11,16 +10,23 @@ from typing import TextIO
 from ...values import Row
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, read_with_progress, warn
 from .cells import Start, quote_cell
-from .layout import BadLine, Header, Record, find_layout, is_header, parse_without_header
+from .layout import (
+    BadLine,
+    Header,
+    Layout,
+    Record,
+    find_layout,
+    is_header,
+    parse_without_header,
+    split,
+)
+from .totals import TotalFinder
 
 MAX_LINES = 10_000_000
 MAX_ROW_LENGTH = 128 * 1024
 MAX_TITLE_LINES = 100
 
 CALENDAR_UNITS = ("d", "w", "mo")  # The windows of these counters start at midnight.
-# The label of a spreadsheet's last row. If a counter has such a name, an export puts it in quotes.
-TOTAL = re.compile("(grand )?(totals?|sum)([ :].*)?", re.IGNORECASE)
-EXPORT_HEADER = "name,start,count"
 
 Amounts = dict[tuple[str, Start], int]  # The sum of the counts, by name and start.
 
@@ -71,7 +77,8 @@ def read_rows(file: TextIO) -> list[Row]:
 
 def read_records(texts: Iterable[str]) -> Iterator[Record]:
     """Yield the records in a file's lines. Raises BadLine, possibly after the last record."""
-    texts = iter(texts)
+    # If several files have been concatenated, each may begin with a byte-order mark.
+    texts = (text.removeprefix("\ufeff") for text in texts)
     first_lines = list(islice(texts, MAX_TITLE_LINES + 1))
     # A successful export has at least a header, so an empty file suggests that the export failed.
     if not first_lines:
@@ -79,41 +86,30 @@ def read_records(texts: Iterable[str]) -> Iterator[Record]:
 
     layout = find_layout(first_lines)
     lines = Lines(chain(first_lines, texts))
-    table = islice(lines, layout.title_lines, None)
-    reader = csv.reader(table, delimiter=layout.separator, skipinitialspace=True, strict=True)
-    is_export = first_lines[0].startswith(EXPORT_HEADER)
-
-    total = None  # of the records so far
-    total_line = None  # The number of the latest record's line, if it looks like a total.
-    for name, start, count in parse_table(reader, lines):
-        total_line = None
-        if count == total and TOTAL.fullmatch(name):
-            is_quoted_by_export = is_export and lines.latest.startswith('"')
-            total_line = None if is_quoted_by_export else lines.number
-        total = (total or 0) + count
+    totals = TotalFinder(first_lines[0])
+    for name, start, count in parse_table(lines, layout):
+        totals.add(name, count, lines.number, lines.latest)
         yield name, start, count
 
-    if total_line:
-        raise BadLine(
-            total_line,
-            "the last row is a total, since it equals the sum of the others;"
-            " remove it or, if it is a counter, move it up",
-        )
+    totals.refuse_totals()
     if not lines.latest.endswith("\n"):
         warn_of_missing_line_break(lines.latest)
 
 
-def parse_table(reader: Iterator[list[str]], lines: Lines) -> Iterator[Record]:
-    """Yield a record for each row that `reader` finds in the `lines`. Raises BadLine."""
+def parse_table(lines: Lines, layout: Layout) -> Iterator[Record]:
+    """Yield a record for each row below the title. Raises BadLine."""
+    table = islice(lines, layout.title_lines, None)
+    reader = csv.reader(table, delimiter=layout.separator, skipinitialspace=True, strict=True)
     parse_row = parse_without_header
     is_first_row = True
     try:
         for cells in reader:
             lines.row_length = 0
-            if not "".join(cells).strip():
+            text = "".join(cells)
+            if not text.strip():
                 continue
             try:
-                yield parse_row(cells)
+                record = parse_row(cells)
             except ValueError:
                 # Look for a header on any line, since several exports may be concatenated.
                 if is_header(cells):
@@ -122,11 +118,42 @@ def parse_table(reader: Iterator[list[str]], lines: Lines) -> Iterator[Record]:
                     raise ValueError(describe_unknown_header(lines.latest)) from None
                 else:
                     raise
+            else:
+                refuse_padded_name(record[0], lines.latest)
+                if "\n" in text:
+                    refuse_stray_quote(record, split(lines.latest, layout.separator), parse_row)
+                yield record
             is_first_row = False
     except UnicodeError:
         raise
     except (ValueError, csv.Error) as error:
         raise BadLine(lines.number, error) from None
+
+
+def refuse_padded_name(name: str, line: str) -> None:
+    """Raise ValueError if a name's last space may be only padding, as in "orders | 5"."""
+    if name.endswith(" ") and ' "' not in line:
+        raise ValueError(
+            f"the name {quote_cell(name)} ends in a space; remove that, or put the name in quotes"
+        )
+
+
+def refuse_stray_quote(
+    record: Record, last_line: list[str], parse_row: Callable[[list[str]], Record]
+) -> None:
+    """Raise ValueError if the last line of a record would by itself be another record.
+
+    By default, sqlite3 quotes nothing. So a text that begins with a quote swallows the later rows.
+    """
+    try:
+        other_record = parse_row(last_line)
+    except ValueError:
+        return
+    if other_record != record:
+        raise ValueError(
+            "this line looks like a row, but a quote on an earlier line makes it part of a cell;"
+            " remove the columns other than name, start and count"
+        )
 
 
 def describe_unknown_header(line: str) -> str:
