@@ -6,12 +6,13 @@ other as the Common or Combined Log Format of nginx and Apache, such as:
     192.0.2.7 - - [31/Dec/2026:23:59:00 -0800] "GET /about HTTP/1.1" 200 512 "REFERRER" "AGENT"
 """
 
+import contextlib
 import ipaddress
 import json
 import re
-from dataclasses import dataclass
 from datetime import datetime, timezone
 from functools import lru_cache
+from typing import NamedTuple
 
 # LOG_LINE matches Combined Log Format from the time on, and Common Log Format, which lacks the
 # referrer and user agent.
@@ -20,6 +21,8 @@ LOG_LINE = re.compile(
     rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
     rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})"(?P<extra>.*))?'
 )
+TIME = re.compile(r"(\d\d?)/(\w{3})/(\d{4}):(\d\d:\d\d:\d\d) +(?:([+-]\d\d):?(\d\d)|Z)")
+MONTHS = "jan feb mar apr may jun jul aug sep oct nov dec".split()
 # In a shared log, a virtual host such as "blog.example:443" may precede the client's address.
 VIRTUAL_HOST = re.compile(r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*")
 # Many formats append quoted request headers. nginx's Docker image appends X-Forwarded-For. If an
@@ -44,8 +47,7 @@ MALFORMED_JSON_ERRORS = (
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
-@dataclass(frozen=True, kw_only=True)
-class LogEntry:
+class LogEntry(NamedTuple):
     """One logged request, in any format. `host` and `agent` are None if the format lacks them.
 
     Attributes:
@@ -105,6 +107,8 @@ def find_host_and_address(words: list[str]) -> tuple[str | None, str]:
     position = len(words) - 3
     if position < 0:
         return None, ""
+    if position == 0:
+        return None, words[0]
     for index in range(position, -1, -1):
         if (index == position or words[index + 1] == "-") and parse_address(words[index]):
             position = index
@@ -182,7 +186,11 @@ def parse_request_line(request_line: str) -> tuple[str, str]:
 
 def parse_time(text: str) -> datetime:
     """Parse the timestamp of a log line, or raise SkippedLine."""
-    try:
-        return datetime.strptime(text, "%d/%b/%Y:%H:%M:%S %z")
-    except ValueError:
-        raise SkippedLine("the time is not like 31/Dec/2026:23:59:00 -0800") from None
+    # strptime() would take a fifth of the time of the whole import.
+    if match := TIME.fullmatch(text):
+        day, month_name, year, time, offset_hours, offset_minutes = match.groups()
+        offset = f"{offset_hours}:{offset_minutes}" if offset_hours else "+00:00"
+        with contextlib.suppress(ValueError):
+            month = MONTHS.index(month_name.lower()) + 1
+            return datetime.fromisoformat(f"{year}-{month:02}-{day:0>2}T{time}{offset}")
+    raise SkippedLine("the time is not like 31/Dec/2026:23:59:00 -0800")

@@ -139,7 +139,8 @@ class LogTally:
         self.days[day][view.page] += 1
         is_reload = self._reloads.observe(request, view, day)
         if not is_reload:
-            self.days[day].update(view.sources)
+            for source in view.sources:
+                self.days[day][source] += 1
         elif is_local(request.addresses[0]):
             # Behind a proxy, visitors share one address, so this may not have been a reload.
             self._local_reloads += 1
@@ -148,8 +149,9 @@ class LogTally:
             self.hosts[host] += 1
         if request.agent is None:
             self._views_without_agent += 1
-        parameters = set(PARAMETER.findall(request.url))
-        self._ignored_parameters.update(parameters.difference(self._site.page_parameters))
+        for parameter in set(PARAMETER.findall(request.url)):
+            if parameter not in self._site.page_parameters:
+                self._ignored_parameters[parameter] += 1
 
     def describe_partial_day(self, day: date) -> str | None:
         """If the logs begin or end during `day`, and so may cover only part of it, say when."""

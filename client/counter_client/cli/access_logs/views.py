@@ -14,6 +14,7 @@ import ipaddress
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 from urllib.parse import parse_qs, quote, unquote
 
 from .formats import LogEntry, SkippedLine, parse_address
@@ -56,13 +57,14 @@ PROBE = re.compile(
     re.VERBOSE,
 )
 ROUTER_DATA = re.compile(r"[?&]_rsc=")  # Next.js prefetches this for links that scroll into view.
+REPEATED_SLASHES = re.compile("//+")
 
 # The next six constants must agree with count_views.js.
 ROBOT = re.compile(
     r"^(?!mozilla/|opera/|\[fb)|compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless"
     r"|lighthouse|google-|preview|monitor|uptime|pingdom|statuscake|synthetic|zgrab"
     r"|mediapartners|favicon|gtmetrix|ptst/|site24x7|phantomjs|nikto",
-    re.ASCII | re.IGNORECASE,
+    re.ASCII,  # Search in lower case, since re.IGNORECASE is much slower.
 )
 HOST = re.compile(r"[a-z-]+://(?:www\.)?([\w.-]*\w)", re.ASCII)
 INDEX_FILE = re.compile(r"/index\.html?$")
@@ -96,15 +98,14 @@ class SiteOptions:
     def ignores(self, address: str) -> bool:
         """Return whether a visitor's address is in one of the ignored networks."""
         parsed = parse_address(address)
-        if parsed is None or not self.ignored_networks:
+        if parsed is None:
             return False
         # --ignore may name an IPv4 address as the log has it, such as ::ffff:192.0.2.7.
         spellings = [parsed, ipaddress.ip_address(address)]
         return any(each in network for each in spellings for network in self.ignored_networks)
 
 
-@dataclass(frozen=True)
-class PageView:
+class PageView(NamedTuple):
     """The counters that one view increments. `sources` are those of its referrer and campaign."""
 
     page: str
@@ -113,18 +114,18 @@ class PageView:
 
 def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     """Return the page view that a request stands for, or raise SkippedLine."""
-    if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request):
+    path = normalize_path(request.url)
+    if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request, path):
         raise SkippedLine("images, scripts, feeds, downloads, API calls, redirects and errors")
     if request.agent in ("", "-"):
         raise SkippedLine("no user agent; either robots, or the server does not log that header")
-    if request.agent is not None and ROBOT.search(request.agent):
+    if request.agent is not None and ROBOT.search(request.agent.lower()):
         raise SkippedLine("robots")
-    path = normalize_path(request.url)
     if PROBE.search(path) and not TOPIC.fullmatch(path):
         raise SkippedLine("paths that scanners try, such as /.env")
     if request.is_prefetch or ROUTER_DATA.search(request.url):
         raise SkippedLine("prefetches")
-    if any(map(site.ignores, request.addresses)):
+    if site.ignored_networks and any(map(site.ignores, request.addresses)):
         raise SkippedLine(IGNORED)
 
     sources = []
@@ -137,9 +138,8 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     return PageView(page=page_counter_name(request.url, site), sources=sources)
 
 
-def is_page(request: LogEntry) -> bool:
+def is_page(request: LogEntry, path: str) -> bool:
     """Return True for /blog/, /about.html and /@a.b, but not for /favicon.ico or /?feed=rss2."""
-    path = normalize_path(request.url)
     if not path.startswith("/") or API.match(path) or FEED.search(request.url):
         return False
 
@@ -150,7 +150,7 @@ def is_page(request: LogEntry) -> bool:
 
 def normalize_path(url: str) -> str:
     """Return a URL's path in the form that the patterns expect: "/wp-json/" for "//WP-JSON/?a"."""
-    return re.sub("//+", "/", unquote(path_of(url)).lower())
+    return REPEATED_SLASHES.sub("/", unquote(path_of(url)).lower())
 
 
 def path_of(url: str) -> str:
@@ -173,7 +173,7 @@ def site_name(text: str) -> str:
 def query_parameter(url: str, key: str) -> str | None:
     """Return the first value of a parameter in a URL's query, or None."""
     _path, _, query = url.partition("?")
-    values = parse_qs(query, keep_blank_values=True).get(key)
+    values = parse_qs(query, keep_blank_values=True).get(key) if query else None
     return values[0] if values else None
 
 
