@@ -14,6 +14,8 @@ from ..output import NOTHING_IMPORTED, ExitStatus, fail, read_with_progress
 MAX_LINE_BYTES = 128 * 1024  # A visitor can cause a longer line, so that is skipped, not refused.
 MAX_BYTES_WITHOUT_LINE_BREAK = 4 * 1024**3
 NULS = bytes(MAX_LINE_BYTES)
+# The first bytes of gzip, bzip2, xz, Zstandard and ZIP.
+COMPRESSED = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"PK\x03\x04")
 TOO_LONG = b""  # This stands in for a line that is too long. No real line is empty.
 
 
@@ -29,12 +31,15 @@ def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
         if os.path.isfile(path):  # Skip pipes, which can be read only once.
             with exit_if_damaged(path), open(path, "rb") as file:
                 if first_line := next(filter(bytes.strip, split_lines(file, path)), None):
-                    numbers_by_first_line[first_line] = number
+                    numbers_by_first_line[first_line.rstrip()] = number
 
     for number, path in enumerate(paths):
         with exit_if_damaged(path), open_log(path) as log:
-            for line in log:
-                other = numbers_by_first_line.get(line, number)
+            for index, line in enumerate(log):
+                if index == 0 and line.startswith(COMPRESSED):  # All its lines would be skipped.
+                    problem = f"{describe_path(path)} is compressed; unpack it, or name a gzip *.gz"
+                    fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
+                other = numbers_by_first_line.get(line.rstrip(), number)
                 if other != number:
                     problem = f"{path} overlaps {paths[other]}; give only one of them"
                     fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)

@@ -1,8 +1,10 @@
 """`counter import-log`."""
 
+import bz2
 import gzip
 import io
 import itertools
+import lzma
 import os
 import subprocess
 import sys
@@ -213,6 +215,22 @@ def test_overlapping_logs_are_refused(load, counters, tmp_path, first, second):
     other.write_text("".join(log_line(f"/{page}") for page in second))
     result = load([log_line(f"/{page}") for page in first], other)
     assert (result.status, list_counts(counters)) == (1, {})
+
+
+def test_a_copy_with_other_line_breaks_overlaps(load, counters, tmp_path):
+    copy = tmp_path / "copy.log"
+    copy.write_text(log_line(), newline="\r\n")
+    result = load([log_line()], copy)
+    assert (result.status, list_counts(counters)) == (1, {})
+
+
+@pytest.mark.parametrize("compression", [gzip, bz2, lzma])
+def test_a_log_that_cannot_be_unpacked_is_refused(load, counters, tmp_path, compression):
+    rotated = tmp_path / "access.log.2"
+    rotated.write_bytes(compression.compress(log_line("/old").encode()))
+    result = load([log_line()], rotated)
+    assert (result.status, list_counts(counters)) == (1, {})
+    assert "access.log.2 is compressed" in result.stderr
 
 
 def test_replacing_asks_before_it_erases_the_campaigns(load, counters):
