@@ -141,11 +141,12 @@ def test_delete_notices_a_lost_deletion(run, node, connect):
 def test_only_a_loss_fails_an_import_that_ends_in_skipped_rows(
     load, node, tmp_path, monkeypatch, loses_write, status
 ):
-    """The check must read a counter that the token may read, and the last batch has none."""
+    """The check must read a counter with a valid name, and the last batch has none."""
     monkeypatch.setenv("COUNTER_TOKEN", "shop")
     node.start("--token-file", write_private(tmp_path / "tokens", "write shop shop/"))
     node.crash_after(1, loses_write=loses_write)
-    assert load(*ROWS[:1000], "other/a,1", options=["--skip-rejected"]).status == status
+    invalid_rows = ["shop/z/../a,1", "shop/z/../b,1"]  # A single 0 would be taken for a barrier.
+    assert load(*ROWS[:1000], *invalid_rows, options=["--skip-rejected"]).status == status
 
 
 def test_an_anonymous_caller_is_warned_that_the_writes_cannot_be_checked(load, node, tmp_path):

@@ -19,6 +19,7 @@ from typing import TextIO
 import click
 
 from ...keys import MAX_KEY_TTL_S, MIN_KEY_TTL_S
+from ...problems import Problem
 from ...values import Rejection, Row, batches
 from ..base import main
 from ..bulk import BulkClient, BulkCommand, confirm_writes
@@ -46,7 +47,7 @@ RUN_AGAIN = "run the same command again"
     "--key-ttl",
     type=click.IntRange(int(MIN_KEY_TTL_S), MAX_KEY_TTL_S),
     metavar="S",
-    help="Keep the key for S seconds, instead of a week.",
+    help="Keep a new key for S seconds, instead of a week.",
 )
 @click.option("--set", "replace", is_flag=True, help="Replace the counts of the file's windows.")
 @click.option("--skip-rejected", is_flag=True, help="Leave out the rows that nodes reject.")
@@ -73,7 +74,8 @@ def import_(
     if add and not key:
         raise click.UsageError(
             "--add needs --key NAME, so that a second run adds nothing twice;"
-            " name the data, as in --key usage-2027-01-03"
+            " name the data, as in --key usage-2027-01-03. But to finish an import that ran"
+            " without --add, run it again without --add, which prints its key"
         )
     if key is not None and not add:
         raise click.UsageError("--key goes only with --add")
@@ -102,7 +104,7 @@ def add_rows(
     is_first_load = key_name is None
     with before_writing(RUN_AGAIN), show_progress(f"Preparing {len(rows):,} rows"):
         # Every run must form the same batches, even if its file has the rows in another order.
-        rows.sort()
+        rows.sort(key=tuple)  # Python compares plain tuples much faster.
         row_batches = list(batches(rows))
         key = create_key(counters, key_name, ttl_s, row_batches)
         is_rerun = check_key(counters, key)
@@ -118,7 +120,10 @@ def add_rows(
 
     with before_writing(RUN_AGAIN if dry_run else rerun):
         rejections = find_rejections(counters, row_batches, replace=False)
-        can_skip = len(rejections) < len(rows)
+        # A token's keys are kept apart by the names that it may write. If it skipped the others, a
+        # run with a wider token would not recognize its batches, and add them again.
+        has_forbidden_rows = any(reason.type == Problem.NOT_ALLOWED for _row, reason in rejections)
+        can_skip = len(rejections) < len(rows) and not has_forbidden_rows
         if rejections and not (can_skip and skip_rejected):
             fail_because_rows_are_rejected(
                 rejections, add=not is_first_load, replace=False, can_skip=can_skip

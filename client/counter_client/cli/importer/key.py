@@ -21,12 +21,14 @@ from itertools import accumulate
 from typing import Any, NoReturn
 
 from ...errors import CounterError
+from ...keys import MAX_KEY_TTL_S
 from ...problems import Problem
 from ...values import AnyRow, Receipt, Row
 from ..bulk import BulkClient, wait_for_copy
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, warn
 
 DEFAULT_TTL_S = 7 * 86_400
+TIME_TO_FINISH_S = 900  # Even the largest file takes less.
 MAX_FOLDER_DEPTH = 4
 LONG_AGO = 1.0  # a Unix time
 
@@ -51,6 +53,11 @@ class ImportKey:
     def options(self) -> str:
         """The options with which another run continues this import."""
         return f"--add --key {shlex.quote(self.name)}"
+
+    @property
+    def batch_ttl_s(self) -> int:
+        """How long the nodes remember a batch: until a rerun that has begun in time has ended."""
+        return min(self.ttl_s + min(self.ttl_s, TIME_TO_FINISH_S), MAX_KEY_TTL_S)
 
     def for_batch(self, index: int) -> str:
         """Return the idempotency key of a batch."""

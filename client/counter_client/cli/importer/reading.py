@@ -120,7 +120,7 @@ def parse_table(lines: Lines, layout: Layout) -> Iterator[Record]:
                     raise
             else:
                 refuse_padded_name(record[0], lines.latest)
-                if "\n" in text:
+                if "\n" in text and "\n" not in record[0]:  # Nodes reject such a name.
                     refuse_stray_quote(record, split(lines.latest, layout.separator), parse_row)
                 yield record
             is_first_row = False

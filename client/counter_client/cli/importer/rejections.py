@@ -13,7 +13,7 @@ MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
 ADVICE_BY_PROBLEM: dict[str, str] = {
     Problem.COUNTERS_FULL: "raise the nodes' --max-counters",
     Problem.WINDOWS_FULL: "raise the nodes' --max-windows",
-    Problem.NOT_ALLOWED: "use a token that may write those counters",
+    Problem.NOT_ALLOWED: "remove those rows, or use a token that may write them",
 }
 CORRECT_THE_FILE = "correct the file"
 IF_IMPORTED_BEFORE = "if you have imported this file before, import only the rejected rows instead"

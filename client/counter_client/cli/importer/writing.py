@@ -159,7 +159,7 @@ def add_batch(
     rows = [placeholders.get(row, row) for row in batch]
     try:
         receipt = send_batch(
-            counters, rows, atomic=not rejected, key=key.for_batch(index), key_ttl=key.ttl_s
+            counters, rows, atomic=not rejected, key=key.for_batch(index), key_ttl=key.batch_ttl_s
         )
     except Refused as error:
         if error.type == Problem.KEY_REUSED:

@@ -50,6 +50,7 @@ def lose_response():
     "options, advice",
     [
         (["--add"], "name the data, as in --key usage-2027-01-03"),
+        (["--add"], "run it again without --add, which prints its key"),
         (add(""), "--add needs --key NAME"),
         (["--key", "monday"], "--key goes only with --add"),
         (["--set", "--key-ttl", 60], "--set has no key"),
@@ -105,7 +106,8 @@ def test_the_key_lasts_a_week_by_default(load, monkeypatch, options, ttl):
 
     monkeypatch.setattr(Counters, "write_rows", record_ttl)
     load("a,1", options=[*add(), *options])
-    assert ttls - {None} == {ttl}
+    # The batches' keys last longer, so that they cannot expire in the middle of a rerun.
+    assert ttls - {None} == {ttl, ttl + 900}
 
 
 @pytest.mark.parametrize(
@@ -183,6 +185,16 @@ class TestWithTokens:
         assert load_as(second, "shop/x/a,5", "shop/x/b,1").status == 1
         assert load_as(second, "shop/x/a,5").status == 0
         assert run("ls").stdout == "shop/x/a\t5\n"
+
+    def test_a_narrow_token_cannot_skip_the_rows_that_it_may_not_write(
+        self, run, load, load_as, monkeypatch
+    ):
+        load_as("admin", "blog/a,1", "shop/a,10")
+        monkeypatch.setenv("COUNTER_TOKEN", "shop")
+        options = [*add(), "--skip-rejected"]
+        status, _, errors = load("blog/a,1", "shop/a,10", options=options)
+        assert (status, "remove those rows" in errors) == (1, True)
+        assert run("get", "shop/a").stdout == "10\n"
 
     def test_two_tenants_may_choose_the_same_key(self, load_as):
         assert [load_as(token, f"shop/{token}/a,1").status for token in "xy"] == [0, 0]
