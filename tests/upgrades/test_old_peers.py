@@ -34,7 +34,7 @@ def test_a_node_whose_seed_is_too_old_says_so_and_is_not_ready(start_node, caplo
     wait_until(lambda: old.get("/readyz").ok)
     new = start_node(peers=(old.address,))
     wait_until(lambda: ADVICE in caplog.text)
-    assert new.get("/readyz").status_code == 503
+    wait_until(lambda: ADVICE in new.get("/readyz").text)
     assert new.post("/increment/orders").status_code == 503
     assert new.count("orders") == 0
 
@@ -56,20 +56,23 @@ def is_ready_with_peers(node):
 
 
 @pytest.mark.heavy
-def test_a_first_node_without_seeds_waits_if_it_has_skipped_5_4(start_process, restart, tmp_path):
-    """If it became ready without the counts, the rolling restart would go on and lose them."""
+@pytest.mark.parametrize("has_data_file", [False, True])
+def test_a_first_node_without_seeds_waits_if_it_has_skipped_5_4(
+    has_data_file, start_process, restart, tmp_path
+):
+    """If it became ready, the rolling restart would go on, and split the cluster or lose counts."""
     old = unpack("5.3", tmp_path)
-    first = start_process(program=old)
+    data = [f"--data={tmp_path}/first.db"] if has_data_file else []
+    first = start_process(*data, program=old)
     second = start_process(f"--peers={first.client.address}", program=old)
     wait_until(lambda: is_ready_with_peers(second))
     assert first.client.post("/increment/orders?amount=42&acks=2").status_code == 200
 
-    first = restart(first, "--join-timeout=3")
-    first.read_log_until(ADVICE)
+    first = restart(first, *data, "--join-timeout=3")
     first.read_log_until("not ready")
-    assert first.client.get("/readyz").status_code == 503
+    assert ADVICE in first.client.get("/readyz").text
 
-    first = restart(first, program=unpack("5.4", tmp_path))
+    first = restart(first, *data, program=unpack("5.4", tmp_path))
     wait_until(lambda: is_ready_with_peers(first))
     assert first.client.count("orders") == 42
 
@@ -100,3 +103,21 @@ def test_a_cluster_goes_from_5_4_and_back_one_node_at_a_time(
                 assert response.json()["count"] == orders
     counts = [node.client.get("/count/orders?fresh=true").json()["count"] for node in nodes]
     assert counts == [orders] * 3
+
+
+@pytest.mark.heavy
+def test_a_cluster_on_5_3_can_restart_all_at_once(start_process, start_successor, tmp_path):
+    """The data files still list the old nodes, with their version."""
+    old = unpack("5.3", tmp_path)
+    first = start_process(f"--data={tmp_path}/0.db", program=old)
+    seed = f"--peers={first.client.address}"
+    second = start_process(f"--data={tmp_path}/1.db", seed, program=old)
+    wait_until(lambda: is_ready_with_peers(second))
+    assert second.client.post("/increment/orders?amount=42&durable=true").status_code == 200
+    first.kill()
+    second.kill()
+
+    first = start_successor(first, f"--data={tmp_path}/0.db")
+    second = start_successor(second, f"--data={tmp_path}/1.db", seed)
+    wait_until(lambda: is_ready_with_peers(first) and is_ready_with_peers(second))
+    wait_until(lambda: first.client.count("orders") == 42)
