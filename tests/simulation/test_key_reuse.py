@@ -11,9 +11,7 @@ def send_across_a_partition(network, trio, amounts):
 
 
 def list_notices(node):
-    """Return the notices, except the one that a simulated node has for lack of tokens."""
-    notices = node.request("GET /peers").body["self"]["notices"]
-    return [notice for notice in notices if "--token-file" not in notice]
+    return node.request("GET /peers").body["self"]["notices"]
 
 
 def test_a_retry_is_counted_in_the_metrics_and_raises_no_alarm(network, trio, caplog):
