@@ -1,3 +1,3 @@
 """The version of the client."""
 
-__version__ = "5.4.1"
+__version__ = "6.0.0"
