@@ -106,8 +106,8 @@ class Meter:
         if not VALID_NAME.fullmatch(name) or name in naming.SHARED_ROOTS:
             reserved = ", ".join(naming.SHARED_ROOTS)
             raise ValueError(f"name the meter with one word other than {reserved}")
-        # A member of a (str, Enum) may format as "Unit.TOKENS". Earlier versions have recorded its
-        # usage under that label, so using its value now would leave that usage out of the invoice.
+        # A member of a (str, Enum) may format as "Unit.TOKENS". Stored usage may be under that
+        # label, so using the member's value instead would leave that usage out of the invoice.
         if f"{name}" != name:
             advice = "name it in the same way in all of your programs"
             value = to_str("name", name)
