@@ -8,6 +8,7 @@
 access.py turns the lines into the permissions of each caller.
 """
 
+import difflib
 import re
 from dataclasses import dataclass
 from itertools import takewhile
@@ -64,10 +65,10 @@ def find_removed(tokens: set[str], text: str) -> set[str]:
     """Return those of `tokens` that are no longer in the text of a file that parse() refuses.
 
     A file that is empty or cut off, as while it is being written, shows no removal. Neither does a
-    file that has only bare tokens, like a client's.
+    file with other contents, such as a client's bare token or the error of a failed download.
     """
     lines = _split_words(text)
-    has_permissions = any(len(words) > 1 for words in lines)
+    has_permissions = any(len(words) > 1 and _resembles_permission(words[0]) for words in lines)
     if not has_permissions or (not text.endswith("\n") and _is_unfinished(lines[-1])):
         return set()
 
@@ -85,6 +86,11 @@ def find_removed(tokens: set[str], text: str) -> set[str]:
 def _split_words(text: str) -> list[list[str]]:
     """Return the words of each line, without its comment."""
     return [COMMENT.sub("", line).split() for line in text.splitlines()]
+
+
+def _resembles_permission(word: str) -> bool:
+    """Return whether a word is a permission, or one with a typo such as `wirte`."""
+    return bool(difflib.get_close_matches(word.lower(), PERMISSIONS, cutoff=0.75))
 
 
 def _is_unfinished(words: list[str]) -> bool:
