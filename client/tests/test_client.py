@@ -145,6 +145,13 @@ def test_a_reset_has_acks_only_if_its_caller_gives_them(scripted_node, connect, 
     assert [request.query.get("acks") for request in node.requests] == [acks, acks]
 
 
+def test_an_increment_that_needs_one_node_is_a_plain_write(scripted_node, connect):
+    """A token with the permission `count` may send no options."""
+    node = scripted_node(COUNTED)
+    connect(node).increment("x", acks=1)
+    assert "acks" not in node.requests[0].query
+
+
 def test_a_buffer_and_a_meter_that_need_one_node_send_plain_writes(scripted_node, connect):
     node = scripted_node(COUNTED)
     counters = connect(node)

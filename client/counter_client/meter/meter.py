@@ -27,9 +27,10 @@ from ..arguments import (
 )
 from ..client import Counters
 from ..errors import CounterError, NotCounted
+from ..names import MAX_NAME_BYTES
 from ..problems import Problem
 from ..transport.results import Counted
-from ..values import Bounded, Time, WriteOptions, omit_single_ack
+from ..values import Bounded, Time, WriteOptions
 from . import bulk, naming, spellings
 from .events import (
     Event,
@@ -123,7 +124,7 @@ class Meter:
         self._counters = counters
         self._schema = naming.Schema(name, list(dimensions), period)
         self._max_age = max_age
-        self._write_options = WriteOptions(acks=omit_single_ack(acks), durable=durable)
+        self._write_options = WriteOptions(acks=acks, durable=durable)
         # The iterators that failed calls of record_many() have used up. Unlike a generator, one
         # such as map() cannot tell whether it is exhausted or has always been empty.
         self._failed_iterators: deque[object] = deque(maxlen=MAX_FAILED_ITERATORS)
@@ -416,6 +417,7 @@ class Meter:
     def _list_counters(self, root: str, customer: str) -> list[str]:
         """Return a customer's counters under a root, however they are percent-encoded."""
         prefix = naming.customer_prefix(root, customer)
-        names = [name for name, _ in self._counters.counts(prefix, fresh=True)]
-        names += spellings.list_similar(self._counters, root, customer, fresh=True)
+        names = spellings.list_similar(self._counters, root, customer, fresh=True)
+        if len(prefix.encode()) <= MAX_NAME_BYTES:  # Nodes refuse a prefix that no name can have.
+            names += [name for name, _ in self._counters.counts(prefix, fresh=True)]
         return [name for name in dict.fromkeys(names) if spellings.split(name)[1] == customer]

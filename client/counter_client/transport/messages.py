@@ -58,6 +58,11 @@ class Request:
         return self.key is not None or self.has_events
 
     @property
+    def is_reset(self) -> bool:
+        """Whether the request sets counts, and so waits for the peers unless it has acks=1."""
+        return self.path.startswith("/reset") or self.query.get("mode") == "set"
+
+    @property
     def is_large_write(self) -> bool:
         """Whether a busy node may queue this request, and so should be told our timeout."""
         is_large = len(self.body or b"") >= MIN_LARGE_BYTES

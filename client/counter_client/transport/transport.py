@@ -61,6 +61,8 @@ class Transport:
         deadline = self.deadline if deadline is None else to_float("deadline", deadline)
         key_ttl = None if key_ttl is None else to_float("key_ttl", key_ttl)
         acks = None if acks is None else max(to_acks(acks), 1)
+        if acks == 1 and not request.is_reset:
+            acks = None  # It would change nothing, and a `count` token may send no options.
 
         # Nodes that have not found each other would each admit the whole limit. Checking that takes
         # a request to every node, so it is done only before the first strict write.

@@ -108,6 +108,14 @@ def test_erasure_covers_every_meter_but_no_other_counters(counters, meter):
     assert dict(counters.counts(fresh=True)) == {"views/bolt/pricing": 1}
 
 
+def test_a_customer_whose_name_is_too_long_for_this_meter_is_erased(counters):
+    customer = "c" * 235
+    meter = Meter(counters, "storage_gigabyte_hours")
+    meter.add_credit("payment-1", customer, 5, time=NOW)
+    meter.erase_customer(customer)
+    assert dict(counters.counts("credit/", fresh=True)) == {}
+
+
 def test_users_count_once_across_dimensions(meter, record):
     record(1, 1, user="alice")
     record(2, 1, user="alice", model="")
