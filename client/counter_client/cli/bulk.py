@@ -189,7 +189,8 @@ def wait_for_copy(counters: BulkClient, name: str) -> bool:
         if send_barrier(acks=2):
             return True
         node = counters.read_node_status()  # The peer may have died meanwhile.
-        if time.monotonic() > ends_at:
+        # An anonymous caller is not told of a dead peer, so it turns to the data file at once.
+        if time.monotonic() > ends_at or (node.reaches_peer is None and node.has_data_file):
             break
 
     if node.has_data_file:

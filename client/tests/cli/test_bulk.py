@@ -7,6 +7,7 @@ import sqlite3
 from unittest.mock import Mock
 
 import pytest
+from counter_client.problems import Problem
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
 from counter_client.transport.transport import Transport
@@ -211,6 +212,14 @@ def test_the_data_file_stands_in_for_a_peer_that_dies_meanwhile(run, scripted_no
     node = scripted_node(COUNTED, before, LATE, before, LATE, after, CONFIRMED)
     assert run("delete", "x", "--servers", node) == (0, "", "")
     assert list_barriers(node) == ["peer", "peer", "disk"]
+
+
+def test_an_anonymous_caller_does_not_keep_waiting_for_a_peer_that_may_be_dead(run, scripted_node):
+    no_token = response(401, {"type": Problem.TOKEN_MISSING})
+    status = [no_token, response(200, {"alone": False, "data": "ok"})]
+    node = scripted_node(COUNTED, *status, LATE, *status, CONFIRMED)
+    assert run("delete", "x", "--servers", node) == (0, "", "")
+    assert list_barriers(node) == ["peer", "disk"]
 
 
 def test_a_node_with_neither_a_live_peer_nor_a_data_file_gets_a_warning(run, scripted_node):
