@@ -6,6 +6,7 @@ and gives the width of the counter's windows.
 
 import hashlib
 import re
+from collections.abc import Collection
 from urllib.parse import quote
 
 UNIQUE_SUFFIX = ":unique"
@@ -73,6 +74,16 @@ def has_windows(name: str) -> bool:
 def is_unique(name: str) -> bool:
     """Return True for the name of a unique counter, such as "users@1d:unique"."""
     return name.endswith(UNIQUE_SUFFIX)
+
+
+def common_prefix(names: Collection[str]) -> str:
+    """Return the longest prefix of one or more names. Python 3.15 deprecates the one in os.path."""
+    # Whatever the first and the last name in sorted order share, the names between them do too.
+    first, last = min(names), max(names)
+    for index, character in enumerate(first):
+        if character != last[index]:
+            return first[:index]
+    return first
 
 
 def strip_window(name: str) -> str:

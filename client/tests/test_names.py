@@ -2,7 +2,7 @@
 
 import pytest
 from counter_client import escape_name
-from counter_client.names import to_url_path
+from counter_client.names import common_prefix, to_url_path
 
 from counter.model.names import parse_name
 
@@ -31,3 +31,11 @@ def test_escaped_names_are_valid_and_distinct():
 )
 def test_slashes_are_encoded_only_where_a_proxy_could_change_the_name(name, path):
     assert to_url_path(name) == path
+
+
+@pytest.mark.parametrize(
+    "names, prefix",
+    [(["a/b"], "a/b"), (["a/bc", "a/b"], "a/b"), (["a/bc", "a/c", "a/bd"], "a/"), (["a", "b"], "")],
+)
+def test_common_prefix(names, prefix):
+    assert common_prefix(names) == prefix

@@ -1,14 +1,13 @@
 """Asks the nodes about an import's rows, without changing anything."""
 
 import contextlib
-import os
 from collections.abc import Iterable, Iterator
 from http import HTTPStatus
 from typing import NoReturn
 
 from ...client import Counters
 from ...errors import CounterError, Refused
-from ...names import MAX_NAME_BYTES, strip_window
+from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...values import AnyRow, Rejection
 from ..base import describe_outage, describe_refusal
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
@@ -41,14 +40,13 @@ def find_existing_counters(
     base_names = {strip_window(row.name) for row in rows}
     if not base_names:
         return []
-    common_prefix = os.path.commonprefix(list(base_names))[:MAX_NAME_BYTES]  # noqa: RUF071
 
     def search(prefix: str) -> list[str]:
         candidates = counters.counts(prefix, fresh=fresh)
         return [name for name, _count in candidates if strip_window(name) in base_names]
 
     try:
-        return search(common_prefix)
+        return search(common_prefix(base_names)[:MAX_NAME_BYTES])
     except Refused as error:
         if error.status != HTTPStatus.BAD_REQUEST:
             raise

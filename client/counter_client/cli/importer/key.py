@@ -14,7 +14,6 @@ to write in only one. So the key is tied in several folders, to be found with an
 
 import hashlib
 import json
-import os
 import shlex
 from dataclasses import dataclass
 from itertools import accumulate
@@ -22,6 +21,7 @@ from typing import Any, NoReturn
 
 from ...errors import CounterError
 from ...keys import MAX_KEY_TTL_S
+from ...names import common_prefix
 from ...problems import Problem
 from ...values import AnyRow, Receipt, Row
 from ..bulk import BulkClient, wait_for_copy
@@ -87,8 +87,7 @@ def list_folders(names: set[str], write_prefixes: list[str]) -> list[str]:
     folders = set()
     for prefix in write_prefixes:
         if covered := [name for name in names if name.startswith(prefix)]:
-            common_prefix = os.path.commonprefix(covered)  # noqa: RUF071
-            *segments, _rest = common_prefix.split("/", MAX_FOLDER_DEPTH)
+            *segments, _rest = common_prefix(covered).split("/", MAX_FOLDER_DEPTH)
             parents = accumulate(f"{segment}/" for segment in segments)
             folders |= {prefix, *(parent for parent in parents if parent.startswith(prefix))}
     return sorted(folders)
