@@ -63,7 +63,7 @@ async function check(group, chosen, starts, boundaries) {
       const window = {start: starts[index], end: starts[index + 1]};
       windows.push([new Date(window.start).toISOString(), countDays(window)]);
     }
-    return {total: countDays({start, end}), windows};
+    return {count: countDays({start, end}), windows};
   }
 
   try {

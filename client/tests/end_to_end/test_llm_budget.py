@@ -394,7 +394,7 @@ def test_call_that_the_provider_rejects_is_refunded(app):
 
 
 def test_failure_to_reserve_is_logged(app, monkeypatch):
-    def refuse(*_):
+    def refuse(*_arguments, **_options):
         raise Invalid("this node is misconfigured")
 
     monkeypatch.setattr("counter.api.write_concerns.parse", refuse)

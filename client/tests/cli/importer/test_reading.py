@@ -28,8 +28,9 @@ def refuse(capsys):
     """A function that returns the error for a file, which must be refused."""
 
     def refuse(text):
-        with pytest.raises(SystemExit, match="1"):
+        with pytest.raises(SystemExit) as caught:
             read(text) if isinstance(text, str) else read_rows(text)
+        assert caught.value.code == 1
         problem, outcome = capsys.readouterr().err.splitlines()
         assert outcome == "counter: nothing was imported"
         return problem.removeprefix("counter: ")
