@@ -16,12 +16,10 @@ from typing import NamedTuple
 from ...names import unescape_formulas
 from ...transport.results import parse_time
 from ..output import excerpt
+from ..windows import respell_window
 
 MAX_QUOTED_LENGTH = 60
 MAX_DIGITS = 30  # Nodes reject counts of more than 16 digits.
-
-CLOCK_WIDTH = re.compile("(?P<size>[1-9][0-9]{0,7})(?P<unit>[smh])")
-UNIT_SECONDS = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 
 WHOLE_NUMBER = re.compile(f"(?P<digits>[-+]?[0-9]{{1,{MAX_DIGITS}}})([.,]0+)?")
 SCIENTIFIC = re.compile(r"[-+]?[0-9]{1,30}(\.[0-9]{1,30})?[eE][-+]?[0-9]{1,2}")
@@ -70,16 +68,6 @@ def parse_name(cell: str) -> str:
     """Return the name in a cell, with its window as the nodes list it: "a@1d" for "a@24h"."""
     name = unescape_formulas(cell)
     return respell_window(name) if "@" in name else name
-
-
-@lru_cache(maxsize=16_384)  # The rows of a counter then also share one string, which saves memory.
-def respell_window(name: str) -> str:
-    base_name, _, suffix = name.rstrip().partition("@")
-    if width := CLOCK_WIDTH.fullmatch(suffix):
-        seconds = int(width["size"]) * UNIT_SECONDS[width["unit"]]
-        unit = next(unit for unit, length in UNIT_SECONDS.items() if seconds % length == 0)
-        suffix = f"{seconds // UNIT_SECONDS[unit]}{unit}"
-    return f"{base_name}@{suffix}"
 
 
 def parse_count(cell: str) -> int:
