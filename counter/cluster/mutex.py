@@ -38,7 +38,7 @@ from counter.cluster.validation import is_absurd
 from counter.crdt.table import Vector, covers
 from counter.process.clock import Clock
 from counter.process.logs import Throttle
-from counter.process.threads import Progress
+from counter.process.waiting import Progress
 
 log = logging.getLogger("counter.mutex")
 

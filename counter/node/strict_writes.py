@@ -10,7 +10,8 @@ from counter.errors import Reason, Rejected, Stopping
 from counter.node import barriers
 from counter.node.interfaces import Membership, Replication
 from counter.node.joining import Joiner
-from counter.process.threads import Runtime, WorkerPool
+from counter.process.runtime import Runtime
+from counter.process.threads import WorkerPool
 from counter.store.operations import Result, Write
 from counter.store.store import Store
 

@@ -11,7 +11,7 @@ from counter.config import Config
 from counter.node.node import Node
 from counter.process import interpreter
 from counter.process.affinity import PINNING_INTERVAL_S, CorePinner, can_be_pinned
-from counter.process.threads import WATCHDOG_INTERVAL_S, Watchdog
+from counter.process.watchdog import WATCHDOG_INTERVAL_S, Watchdog
 
 MAX_GC_OFF_S = 120.0  # How long Python's garbage collector may stay paused while a node joins.
 

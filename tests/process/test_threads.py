@@ -8,7 +8,8 @@ from unittest import mock
 
 import pytest
 
-from counter.process.threads import Progress, Threads, WorkerPool
+from counter.process.threads import Threads, WorkerPool
+from counter.process.waiting import Progress
 from tests.helpers import DEADLINE_S, wait_until
 
 
@@ -99,7 +100,7 @@ def test_stop_wakes_and_joins_every_kind_of_thread(threads, jobs):
 
 
 def test_waiting_ends_when_notified_or_at_the_timeout(monkeypatch):
-    monkeypatch.setattr("counter.process.threads.POLL_S", math.inf)  # Only notify() can help.
+    monkeypatch.setattr("counter.process.waiting.POLL_S", math.inf)  # Only notify() can help.
     progress, is_done = Progress(), mock.Mock(side_effect=[False, True])
     assert not progress.wait_until(lambda: False, timeout_s=0.01)
     with ThreadPoolExecutor() as pool:
