@@ -26,8 +26,9 @@ from counter.api.reports import export
 from counter.cluster.cluster import Cluster
 from counter.config import Config
 from counter.crdt.table import new_id
-from counter.disk import backups, database, datafile, saved_options, sidecars
+from counter.disk import backups, database, datafile, locking, saved_options, sidecars
 from counter.disk.database import Meta
+from counter.disk.diagnosis import explain_errors
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
 from counter.model.names import normalize_prefix, suffix_of
 from counter.model.retention import Rule, windows_to_keep
@@ -53,8 +54,8 @@ def back_up(config: Config, destination: str) -> bool:
     """
     path = _require_data(config)
     started_at = time.time()
-    with database.explain_errors(f"{path} or its lock file"):
-        is_in_use = sidecars.is_locked(path)
+    with explain_errors(f"{path} or its lock file"):
+        is_in_use = locking.is_locked(path)
 
     with report_progress(_say) as tracker:
         if destination == backups.STANDARD_STREAM:
@@ -123,7 +124,7 @@ def restore(config: Config, source: str) -> None:
     """
     path = _require_data(config)
     _check_paths(source, path)
-    with database.explain_errors(path), sidecars.lock(path), report_progress(_say) as tracker:
+    with explain_errors(path), locking.lock(path), report_progress(_say) as tracker:
         with _check_backup(config, source, path, tracker) as (copy, description):
             tracker.begin(f"replacing {path}")
             old_file = backups.install(copy, path)
@@ -148,14 +149,14 @@ def check_restore(config: Config, source: str) -> None:
     """Do a dry run of restore(). It does not lock the data file, so the node may be running."""
     path = _require_data(config)
     _check_paths(source, path)
-    with database.explain_errors(path), report_progress(_say) as tracker:
+    with explain_errors(path), report_progress(_say) as tracker:
         with _check_backup(config, source, path, tracker) as (_, description):
             print(f"the backup can be restored, and has {description}")
 
 
 def _check_paths(source: str, path: str) -> None:
     """Raise an error if --data is unusable, or seems to have been confused with the backup."""
-    sidecars.require_file_name(path)
+    locking.require_file_name(path)
     backups.refuse_root(path)
     if source == backups.STANDARD_STREAM:
         return
@@ -283,7 +284,7 @@ def _load(copy: Path, meta: Meta, config: Config, tracker: Tracker) -> tuple[Sto
     """Load a file's counts and --keep rules into memory, as a node with these options would."""
     node_id = new_id()
     store = Store(config, node_id, new_salt=new_id)
-    with database.explain_errors("the backup"), database.connect(str(copy)) as db:
+    with explain_errors("the backup"), database.connect(str(copy)) as db:
         store.merge(database.read_delta(db, meta, tracker))
     rule_keeper = RuleKeeper(config, store, Cluster(config, node_id, Clock()))
     rule_keeper.restore(tuple(meta.keep))

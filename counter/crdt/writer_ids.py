@@ -10,7 +10,7 @@ ids on. A replicated Owner row says which node may use an id:
     3. Node C joins. B makes C the owner, and C continues A's subtotals.
 
 A node that has been given no id, for example after a crash, generates a new one. A standalone node
-has no peer to hand its id to, and saves it beside its data file instead; see disk/sidecars.py.
+has no peer to hand its id to, and saves it beside its data file; see disk/saved_writer_id.py.
 
 An Owner row names the owner by its *node id*, which unlike a writer id is new at every start. So a
 node that loads an old or copied data file cannot mistake itself for the owner of a writer id in it.

@@ -1,10 +1,13 @@
 """The data file, which keeps the counts across a restart of the whole cluster.
 
-datafile.py       Keeps the file up to date while the node runs. Start here.
-database.py       The file's format, and the SQL that reads and writes it.
-saved_options.py  Ties the file to its --cluster and --time-zone.
-sidecars.py       The lock, and the writer id that a standalone node saves for its next run.
-erasure.py        Decides when to vacuum the file, which erases the names of deleted counters.
-backups.py        Copies the file, and puts a copy in its place.
-read_only.py      Opens the file for a backup, without changing it or following its journal.
+datafile.py         Keeps the file up to date while the node runs. Start here.
+database.py         The file's format, and the SQL that reads and writes it.
+diagnosis.py        Explains an error with the file, and tells damage from other causes.
+saved_options.py    Refuses a file that was written with another --cluster or --time-zone.
+sidecars.py         Finds the other files that belong to the data file.
+locking.py          Stops a second node from using the file.
+saved_writer_id.py  The writer id that a standalone node saves for its next run.
+erasure.py          Decides when to vacuum the file, which erases the names of deleted counters.
+backups.py          Copies the file, and puts a copy in its place.
+read_only.py        Opens the file for a backup, without changing it or following its journal.
 """
