@@ -15,6 +15,7 @@ The command does not repeat lost writes by itself, because that could erase newe
 
 import signal
 import time
+import traceback
 from typing import Any, NamedTuple
 
 import click
@@ -29,7 +30,16 @@ from ..transport.results import Fields
 from ..transport.transport import Transport
 from ..values import AnyRow, Row, encode_batch
 from .base import KEY_TTL_S, Command
-from .output import ExitStatus, advise_retry, fail, show_progress, warn
+from .output import (
+    RETRY_ADVICE,
+    ExitStatus,
+    advise_retry,
+    excerpt,
+    exit_if_out_of_memory,
+    fail,
+    show_progress,
+    warn,
+)
 
 
 class NodeStatus(NamedTuple):
@@ -84,43 +94,58 @@ class BulkClient(Counters):
 
     def read_write_prefixes(self) -> list[str]:
         """Return the prefixes that the token may write, or [] for an anonymous caller."""
-        permissions = self._read_with_token("/permissions")
-        return permissions["write"] if permissions else []
-
-    def read_node_status(self) -> NodeStatus:
-        """Describe the node to which requests currently go."""
-        if status := self._read_with_token("/peers"):
-            peers = status["peers"]
-            return NodeStatus(
-                has_peers=bool(peers),
-                reaches_peer=any(peer["reachable"] for peer in peers),
-                has_data_file=status["self"]["data"] is not None,
-            )
-        ready = self.transport.read(Request("GET", "/readyz")).fields
-        return NodeStatus(not ready["alone"], reaches_peer=None, has_data_file="data" in ready)
-
-    def _read_with_token(self, path: str) -> Fields | None:
-        """Return the response to a GET, or None if the nodes have tokens and we have sent none."""
         try:
-            return self.transport.read(Request("GET", path)).fields
+            return list(self.transport.read(Request("GET", "/permissions")).fields["write"])
         except Refused as error:
             if error.type != Problem.TOKEN_MISSING:
                 raise
-            return None
+            return []
+
+    def read_node_status(self) -> NodeStatus:
+        """Describe the node to which requests currently go."""
+        try:
+            status = self.transport.read(Request("GET", "/peers")).fields
+        except Refused:  # The caller has no token, or a gateway hides the nodes' addresses.
+            ready = self.transport.read(Request("GET", "/readyz")).fields
+            return NodeStatus(not ready["alone"], reaches_peer=None, has_data_file="data" in ready)
+        return NodeStatus(
+            has_peers=bool(status["peers"]),
+            reaches_peer=any(peer["reachable"] for peer in status["peers"]),
+            has_data_file=status["self"]["data"] is not None,
+        )
 
 
 class BulkCommand(Command):
-    """A subcommand that may make many writes, and then calls `confirm_writes`."""
+    """A subcommand that may make many writes, and then calls `confirm_writes`.
+
+    It makes its writes within `advise_retry`. From then on it says how to finish its work, whatever
+    stops it: an error, Ctrl-C, SIGTERM or a lack of memory.
+    """
 
     client_class = BulkClient
 
     def run(self, ctx: click.Context) -> None:
-        """Treat SIGTERM like Ctrl-C, so that the subcommand says how to finish its work."""
         previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
-            super().run(ctx)
+            with exit_if_out_of_memory():
+                self._run_or_advise(ctx)
         finally:
             signal.signal(signal.SIGTERM, previous_handler)
+
+    def _run_or_advise(self, ctx: click.Context) -> None:
+        try:
+            super().run(ctx)
+        except CounterError:  # `advise_retry` lets one pass only if nothing has counted.
+            raise
+        except Exception as error:  # A traceback would exit with 1, for "nothing was counted".
+            traceback.clear_frames(error.__traceback__)  # Free the rows, or printing may fail too.
+            advice = ctx.meta.get(RETRY_ADVICE)
+            has_written = bool(ctx.params["counters"].transport.last_ids)
+            is_usage_error = isinstance(error, OSError | ValueError) and not has_written
+            if not advice or is_usage_error:
+                raise
+            problem = "out of memory" if isinstance(error, MemoryError) else excerpt(repr(error))
+            fail(ExitStatus.MAY_HAVE_COUNTED, f"unexpected error: {problem}", advice)
 
 
 def confirm_writes(counters: BulkClient, remedy: str) -> None:
@@ -189,7 +214,7 @@ def wait_for_copy(counters: BulkClient, name: str) -> bool:
         if send_barrier(acks=2):
             return True
         node = counters.read_node_status()  # The peer may have died meanwhile.
-        # An anonymous caller is not told of a dead peer, so it turns to the data file at once.
+        # A caller who is not told of a dead peer turns to the data file at once.
         if time.monotonic() > ends_at or (node.reaches_peer is None and node.has_data_file):
             break
 

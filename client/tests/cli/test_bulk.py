@@ -7,6 +7,7 @@ import sqlite3
 from unittest.mock import Mock
 
 import pytest
+from counter_client.cli.bulk import RecordingTransport
 from counter_client.problems import Problem
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
@@ -181,6 +182,35 @@ def test_the_writes_survive_a_crash_just_after_the_command(
     assert run("sum", "views/", "--last", 7).stdout == f"{total}\n"
 
 
+@pytest.mark.parametrize("error", [MemoryError, SystemError, ValueError])
+@pytest.mark.parametrize("command", ["import", "import --set", "import-log", "delete"])
+def test_an_unexpected_error_after_a_write_says_how_to_finish(
+    run, counter_node, tmp_path, monkeypatch, command, error
+):
+    write = RecordingTransport.write
+
+    def write_and_fail(transport, request, **options):
+        response = write(transport, request, **options)
+        if changes_counts(request):
+            raise error
+        return response
+
+    (tmp_path / "file").write_text(log_line() if command == "import-log" else "a,1\n")
+    monkeypatch.setattr(RecordingTransport, "write", write_and_fail)
+    status, _, errors = run(*command.split(), tmp_path / "file", "--servers", counter_node)
+    assert (status, "run the same command" in errors) == (75, True)
+    assert ("--add --key" in errors) == (command == "import")
+
+
+@pytest.mark.parametrize("step", ["create_key", "find_rejections"])
+def test_running_out_of_memory_before_any_write_is_a_refusal(load, monkeypatch, step):
+    monkeypatch.setattr(
+        f"counter_client.cli.importer.command.{step}", Mock(side_effect=MemoryError)
+    )
+    status, _, errors = load("too/large,1")
+    assert (status, "does not fit in this machine's memory" in errors) == (1, True)
+
+
 def test_a_second_node_has_the_rows_when_an_import_ends(load, connect, shared_cluster):
     lines = [f"copied/{number},1" for number in range(2500)]
     assert load(*lines, options=["--servers", shared_cluster[0]]).status == 0
@@ -222,6 +252,14 @@ def test_an_anonymous_caller_does_not_keep_waiting_for_a_peer_that_may_be_dead(r
     assert list_barriers(node) == ["peer", "disk"]
 
 
+@pytest.mark.parametrize("status", [302, 401, 403, 404])
+def test_a_gateway_may_hide_the_list_of_peers(run, scripted_node, status):
+    hidden = response(status, content_type="text/html")
+    node = scripted_node(COUNTED, hidden, response(200, {"alone": False}), CONFIRMED)
+    assert run("delete", "x", "--servers", node) == (0, "", "")
+    assert list_barriers(node) == ["peer"]
+
+
 def test_a_node_with_neither_a_live_peer_nor_a_data_file_gets_a_warning(run, scripted_node):
     node = scripted_node(COUNTED, status_of_node(True), LATE, status_of_node(False))
     status, _, errors = run("delete", "x", "--servers", node)
@@ -259,7 +297,7 @@ def test_a_rerun_with_nothing_left_to_delete_still_waits(run, scripted_node, imp
 
 
 def test_a_check_that_fails_for_another_reason_gives_that_reason(run, scripted_node):
-    node = scripted_node(COUNTED, response(404))
+    node = scripted_node(COUNTED, status_of_node(True), response(404))
     status, _, errors = run("delete", "x", "--servers", node)
     assert status == 75
     assert "confirming them failed: a reason" in errors and "run the same command again" in errors

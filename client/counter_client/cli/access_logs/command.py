@@ -28,7 +28,6 @@ from ..output import (
     ExitStatus,
     advise_retry,
     discard_if_unwritable,
-    exit_if_out_of_memory,
     fail,
     print_counts,
     print_write_result,
@@ -130,7 +129,7 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
     """Add up the logs. Exit if they have no views, or cover several hosts without --site."""
     tally = LogTally(site, RetainedDays(counters))
     # Closing the generator erases its progress bar.
-    with exit_if_out_of_memory(), contextlib.closing(read_logs(paths)) as lines:
+    with contextlib.closing(read_logs(paths)) as lines:
         for line in lines:
             tally.add_line(line)
 

@@ -23,7 +23,7 @@ from ...problems import Problem
 from ...values import Rejection, Row, batches
 from ..base import main
 from ..bulk import BulkClient, BulkCommand, confirm_writes
-from ..output import advise_retry, exit_if_out_of_memory, show_progress, warn
+from ..output import advise_retry, show_progress, warn
 from .checking import (
     before_writing,
     fail_because_counters_exist,
@@ -82,7 +82,7 @@ def import_(
     if key_ttl and replace:
         raise click.UsageError("--set has no key, and so takes no --key-ttl")
 
-    with before_writing(RUN_AGAIN), exit_if_out_of_memory():
+    with before_writing(RUN_AGAIN):
         rows = read_rows(file)
     if replace:
         set_rows(counters, rows, skip_rejected=skip_rejected, dry_run=dry_run)
