@@ -81,18 +81,17 @@ def _apply_events(
         else:
             assert result.id, "only a dry run has no id"
             write_ids.append(result.id)
-            outcomes.append(_describe_success(event, result))
+            outcomes.append(_describe_success(result))
     return outcomes, write_ids
 
 
-def _describe_success(write: Write, result: Result) -> EventResult:
-    counts = batches.counts_by_name(write, result)
+def _describe_success(result: Result) -> EventResult:
     return {
         "status": HTTPStatus.OK.value,
         "id": str(result.id),
-        "counts": counts,
+        "counts": result.counts,
         "replayed": result.is_replay,
-        **describe_accuracy(counts),
+        **describe_accuracy(result.counts),
     }
 
 

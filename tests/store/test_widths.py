@@ -32,7 +32,7 @@ def test_one_batch_cannot_exceed_the_limit():
 
 @pytest.mark.parametrize("name", ["a", "a@15m", "a@3600s", "a@90d", "a@12mo", "a@61s"])
 def test_usual_and_stored_widths_keep_working(store, name):
-    assert add(store, name).counts == [1]
+    assert add(store, name).counts == {name: 1}
 
 
 def test_a_width_from_a_peer_works_beyond_the_limit(store):
