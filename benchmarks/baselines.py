@@ -1,7 +1,6 @@
-"""Minimal counters that show what a Python HTTP server costs before it does real work.
+"""A minimal counter that shows what a ThreadingHTTPServer costs before it does real work.
 
-They have no validation, limits, metrics or replication. `app` is for ASGI servers; running
-this file starts a ThreadingHTTPServer.
+It has no validation, limits, metrics or replication.
 """
 
 import argparse
@@ -9,7 +8,6 @@ import json
 import threading
 from collections import Counter
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any
 
 counts: Counter[str] = Counter()
 counts_lock = threading.Lock()
@@ -21,17 +19,6 @@ def increment(path: str) -> bytes:
         counts[path] += 1
         value = counts[path]
     return json.dumps({"name": path, "count": value}).encode()
-
-
-async def app(scope: Any, receive: Any, send: Any) -> None:
-    """Count requests as an ASGI application."""
-    if scope["type"] != "http":
-        return
-    await receive()
-    body = increment(scope["path"])
-    headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body))]
-    await send({"type": "http.response.start", "status": 200, "headers": headers})
-    await send({"type": "http.response.body", "body": body})
 
 
 class Handler(BaseHTTPRequestHandler):

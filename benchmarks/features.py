@@ -35,13 +35,10 @@ MB = 1e6
 
 # Each column's value, given the costs at the usual size and at ten times that.
 COLUMNS: dict[str, Callable[[Cost, Cost], float]] = {
-    "CPU (ms)": lambda usual, _: usual.cpu_s * 1000,
-    "CPU ×10": lambda _, tenfold: tenfold.cpu_s * 1000,
+    "CPU ×10 (ms)": lambda _, tenfold: tenfold.cpu_s * 1000,
     "Growth": lambda usual, tenfold: tenfold.cpu_s / usual.cpu_s,
-    "Node (MB)": lambda usual, _: usual.node_bytes / MB,
-    "Node ×10": lambda _, tenfold: tenfold.node_bytes / MB,
-    "Caller (MB)": lambda usual, _: usual.caller_bytes / MB,
-    "Caller ×10": lambda _, tenfold: tenfold.caller_bytes / MB,
+    "Node ×10 (MB)": lambda _, tenfold: tenfold.node_bytes / MB,
+    "Caller ×10 (MB)": lambda _, tenfold: tenfold.caller_bytes / MB,
     "Disk ×10 (MB)": lambda _, tenfold: tenfold.disk_bytes / MB,
 }
 
@@ -102,7 +99,7 @@ def to_table(measurements: list[Measurement], checkouts: list[Checkout]) -> Tabl
     table: Table = {}
     for each in measurements:
         pairs = [(each.costs[one, USUAL], each.costs[one, TENFOLD]) for one in checkouts]
-        row = table[each.label] = {"Usual size": each.usual_size, "Unit": each.unit}
+        row = table[each.label] = {"Usual size": f"{each.usual_size:,} {each.unit}"}
         for column, value in COLUMNS.items():
             row[column] = " → ".join(format_cell(round(value(*pair), 1)) for pair in pairs)
     return table

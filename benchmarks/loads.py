@@ -83,18 +83,12 @@ def write(node: Server, amounts: Mapping[str, int | str], **query: object) -> No
 
 
 def wrk(
-    server: Server,
-    clients: int,
-    *,
-    kind: str = "single",
-    pattern: str = WINDOWED_NAME,
-    names: int = NAMES,
-    query: str = "",
+    server: Server, clients: int, *, kind: str = "single", names: int = NAMES, query: str = ""
 ) -> Result:
     """Send one of the kinds of request in requests.lua, cycling through `names` counters."""
     command = ["wrk", "-t1", f"-c{clients}", f"-d{ROUND_S}", "--timeout=30"]
     command += ["-s", "benchmarks/requests.lua", server.url]
-    command += ["--", kind, pattern, str(names), query, secrets.token_hex(12)]
+    command += ["--", kind, WINDOWED_NAME, str(names), query, secrets.token_hex(12)]
     output = subprocess.check_output(command, cwd=ROOT, text=True)
     count, duration_us, p99_us, errors = map(float, output.split("RESULT")[1].split())
     if errors:

@@ -2,6 +2,7 @@
 
 import random
 import signal
+import statistics
 import sys
 import tempfile
 import time
@@ -9,11 +10,11 @@ from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
 
-from loads import Table, percentile, wrk
+from loads import Table, wrk
 from processes import HOST, Server, run_cluster, wait_until
 from servers import connect, request_json
 
-SIZES = [1, 3, 6, 12, 24]
+SIZES = [3, 6, 12, 24]
 RATE = 100  # increments a second, in the whole cluster
 SECONDS = 10
 KEYS = 500_000
@@ -27,36 +28,41 @@ def cluster_sizes() -> Table:
             connections = [stack.enter_context(closing(connect(node))) for node in nodes]
             cpu_before_s = sum(node.cpu_seconds() for node in nodes)
             began_at = time.monotonic()
-            lags_s = send_increments(connections)
+            sent, lags_s = send_increments(connections)
             elapsed_s = time.monotonic() - began_at
             cpu_s = sum(node.cpu_seconds() for node in nodes) - cpu_before_s
         table[str(size)] = {
-            "Increments/s": RATE * SECONDS / elapsed_s,
+            "Increments/s": sent / elapsed_s,
             "CPU per node (% of a core)": 100 * cpu_s / size / elapsed_s,
-            "Lag, p50 (ms)": 1000 * percentile(lags_s, 50) if size > 1 else "",
-            "Longest lag (ms)": 1000 * max(lags_s) if size > 1 else "",
+            "Lag, p50 (ms)": 1000 * statistics.median(lags_s),
+            "Longest lag (ms)": 1000 * max(lags_s),
         }
     return table
 
 
-def send_increments(connections: list[HTTPConnection]) -> list[float]:
-    """Increment new counters at random nodes, and return how long some took to reach the first."""
+def send_increments(connections: list[HTTPConnection]) -> tuple[int, list[float]]:
+    """Increment new counters at random nodes for SECONDS, at up to RATE.
+
+    Return the number of increments, and how long some of them took to reach the first node.
+    """
     reader = connections[0]
     lags_s = []
     watched = None  # the one counter whose arrival is being timed
     began_at = time.monotonic()
-    for number in range(RATE * SECONDS):
-        time.sleep(max(0, began_at + number / RATE - time.monotonic()))
+    sent = 0
+    while time.monotonic() < began_at + SECONDS:
+        time.sleep(max(0, began_at + sent / RATE - time.monotonic()))
         writer = random.choice(connections)
-        name = f"views/{number}@1d"
+        name = f"views/{sent}@1d"
         request_json(writer, "POST", f"/increment/{name}")
+        sent += 1
         if watched is None and writer is not reader:
             watched = name
             written_at = time.monotonic()
         elif watched and request_json(reader, "GET", f"/count/{watched}")["count"]:
             lags_s.append(time.monotonic() - written_at)
             watched = None
-    return lags_s
+    return sent, lags_s
 
 
 def start_up() -> Table:

@@ -1,4 +1,4 @@
-"""Measures the throughput and latency of nodes, beside Redis and minimal Python servers."""
+"""Measures the throughput and latency of nodes, beside Redis and a minimal Python server."""
 
 import http.client
 import json
@@ -13,7 +13,6 @@ from pathlib import Path
 from loads import (
     BATCH_SIZE,
     NAMES,
-    PLAIN_NAME,
     WINDOWED_NAME,
     Load,
     Result,
@@ -32,7 +31,6 @@ from redis import Redis
 
 LAG_SAMPLES = 300
 IDLE_S = 10
-UVICORN = [sys.executable, "-m", "uvicorn", "benchmarks.baselines:app", "--no-access-log"]
 # Where the load keeps a node pinned to one core, the servers that it is compared with are too.
 PINNED = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
 
@@ -42,37 +40,31 @@ def single_increments(rounds: int) -> Table:
     with (
         run_cluster(1) as [node],
         Server([*PINNED, sys.executable, "benchmarks/baselines.py"]) as threaded,
-        Server([*PINNED, *UVICORN]) as uvicorn,
         redis_server(launcher=PINNED) as redis,
     ):
         create_counters([node])
         loads = {
             "counter-server": partial(wrk, node),
             "Minimal threaded server": partial(wrk, threaded),
-            "Minimal uvicorn app": partial(wrk, uvicorn),
             "Redis INCR": partial(redis_incr, redis),
         }
-        return compare(loads, [8, 64, 256], rounds)
+        return compare(loads, [8, 256], rounds)
 
 
 def batches(rounds: int) -> Table:
     """Compare batches with Redis pipelines. Each set of names has a server of its own."""
     loads: dict[str, Load] = {}
     with ExitStack() as stack:
-        for label, pattern, names in [
-            ("plain", PLAIN_NAME, NAMES),
-            ("windowed", WINDOWED_NAME, 100),
-            ("windowed", WINDOWED_NAME, NAMES),
-            ("windowed", WINDOWED_NAME, 100_000),
-        ]:
+        for names in (NAMES, 100_000):
             [node] = stack.enter_context(run_cluster(1))
-            create_counters([node], pattern, names)
-            load = partial(wrk, node, kind="batch", pattern=pattern, names=names)
-            loads[f"counter-server, {names:,} {label} names"] = load
-        for names in (100, NAMES, 100_000):
+            create_counters([node], names)
+            loads[f"counter-server, {names:,} names"] = partial(
+                wrk, node, kind="batch", names=names
+            )
             redis = stack.enter_context(redis_server(launcher=PINNED))
-            load = partial(redis_incr, redis, pipeline=BATCH_SIZE, names=names)
-            loads[f"Redis pipeline, {names:,} keys"] = load
+            loads[f"Redis, {names:,} names"] = partial(
+                redis_incr, redis, pipeline=BATCH_SIZE, names=names
+            )
         return compare(loads, [8], rounds)
 
 
@@ -148,9 +140,9 @@ def quiet_cluster() -> Table:
     }
 
 
-def create_counters(nodes: list[Server], pattern: str = WINDOWED_NAME, names: int = NAMES) -> None:
+def create_counters(nodes: list[Server], names: int = NAMES) -> None:
     """Create the counters in advance, so that the first round is like the others."""
-    write(nodes[0], {pattern % number: 1 for number in range(names)})
+    write(nodes[0], {WINDOWED_NAME % number: 1 for number in range(names)})
     synchronize(nodes)
 
 
