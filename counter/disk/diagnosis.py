@@ -1,7 +1,7 @@
 """Turns an error with a data file into a message that gives the cause and the next step.
 
 An operator who is told that the file is damaged may discard it. So only a failed check is reported
-as damage, and never a full disk, a lack of memory or a bug.
+as damage, and never a full disk, a lack of memory, another program's tables or a bug.
 """
 
 import logging
@@ -16,10 +16,31 @@ log = logging.getLogger("counter.datafile")
 # The sqlite3 module has these result codes only since Python 3.11.
 SQLITE_CORRUPT = 11
 SQLITE_NOTADB = 26
+MAX_QUOTED_CHARS = 500
 
 
 class FailedCheck(Exception):
     """A data file has failed a checksum or a structural check. The message says which one."""
+
+
+class ForeignSchema(Exception):
+    """Another program has added to the schema of a data file.
+
+    Args:
+        types_by_name: Each addition's name, and whether it is a table, index, view or trigger.
+    """
+
+    def __init__(self, types_by_name: dict[str, str]) -> None:
+        additions = []
+        statements = []
+        for name, object_type in types_by_name.items():
+            identifier = name.replace('"', '""')
+            additions.append(f"{object_type} {name}")
+            # Dropping a table also drops its indexes and triggers, hence the IF EXISTS.
+            statements.append(f'DROP {object_type.upper()} IF EXISTS "{identifier}";')
+        self.additions = _shorten(", ".join(additions))
+        self.sql_to_drop = _shorten(" ".join(statements))
+        super().__init__(self.additions)
 
 
 @contextmanager
@@ -34,6 +55,11 @@ def explain_errors(path: str, output: str | None = None) -> Iterator[None]:
         yield
     except (DataFileError, ConfigError):
         raise
+    except ForeignSchema as error:
+        raise DataFileError(
+            f"another program has changed {path} (it added {error.additions}); keep the file,"
+            f" stop that program, and open the file in sqlite3 to run: {error.sql_to_drop}"
+        ) from error
     except MemoryError as error:
         raise DataFileError(
             f"not enough memory to use {path}; keep the file, and give this process more memory"
@@ -59,3 +85,7 @@ def shows_damage(error: Exception) -> bool:
         return primary_code in (SQLITE_CORRUPT, SQLITE_NOTADB)
     # Python 3.10 has no error codes. There, a plain DatabaseError in practice means one of the two.
     return type(error) in (FailedCheck, sqlite3.DatabaseError)
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= MAX_QUOTED_CHARS else f"{text[:MAX_QUOTED_CHARS]}..."
