@@ -8,7 +8,6 @@
 access.py turns the lines into the permissions of each caller.
 """
 
-import difflib
 import re
 from dataclasses import dataclass
 from itertools import takewhile
@@ -65,11 +64,12 @@ def find_removed(tokens: set[str], text: str) -> set[str]:
     """Return those of `tokens` that are no longer in the text of a file that parse() refuses.
 
     A file that is empty or cut off, as while it is being written, shows no removal. Neither does a
-    file with other contents, such as a client's bare token or the error of a failed download.
+    file with other contents, such as a client's bare token or the error of a failed download. So
+    the text counts as a token file only if it has a valid line, or lists one of `tokens`.
     """
     lines = _split_words(text)
-    has_permissions = any(len(words) > 1 and _resembles_permission(words[0]) for words in lines)
-    if not has_permissions or (not text.endswith("\n") and _is_unfinished(lines[-1])):
+    is_token_file = any(_is_valid(words) or _lists_any(tokens, words) for words in lines)
+    if not is_token_file or (not text.endswith("\n") and _is_unfinished(lines[-1])):
         return set()
 
     removed = set(tokens)
@@ -88,18 +88,23 @@ def _split_words(text: str) -> list[list[str]]:
     return [COMMENT.sub("", line).split() for line in text.splitlines()]
 
 
-def _resembles_permission(word: str) -> bool:
-    """Return whether a word is a permission, or one with a typo such as `wirte`."""
-    return bool(difflib.get_close_matches(word.lower(), PERMISSIONS, cutoff=0.75))
+def _lists_any(tokens: set[str], words: list[str]) -> bool:
+    """Return whether a line has one of `tokens` where a token belongs, as in `wirte 9f86d0`."""
+    # Any text may have a dash as its second word, as in "502 - Bad Gateway".
+    return len(words) > 1 and words[1] != EVERYONE and words[1] in tokens
 
 
 def _is_unfinished(words: list[str]) -> bool:
     """Return whether a line is invalid, but may be the start of one such as `count - a@1d`."""
+    return not _is_valid(words) and (len(words) == 1 or (len(words) == 3 and words[0] == "count"))
+
+
+def _is_valid(words: list[str]) -> bool:
     try:
         _parse_line(words)
     except ValueError:
-        return len(words) == 1 or (len(words) == 3 and words[0] == "count")
-    return False
+        return False
+    return True
 
 
 def _parse_line(words: list[str]) -> TokenLine:
