@@ -1,12 +1,16 @@
-"""Ties a data file to the --cluster and --time-zone with which its counts were made.
+"""Refuses a data file that was written with another --cluster or --time-zone.
 
 Days begin at other times in another zone, and another cluster's counts must not be merged by
-accident. So a file records both options, and a node refuses a file whose options differ.
+accident. So each save records the node's options, and a node refuses a file whose options differ.
 
 But the recorded options may themselves be the mistake. A node that is added with a wrong time zone
 is refused by its seeds, and goes on counting into its file. Once the operator has corrected the
-option, refusing that file would lose those counts. So the options are only *settled*, and binding,
-once the node has had a peer or has been ready.
+option, refusing that file would lose those counts. So a node with --peers may change the options
+until they are *binding*, which they become in two ways:
+
+1. The node has had a peer, which has therefore accepted the options.
+2. The node has been ready, and the file has never had other options. Changed options may be a
+   second mistake, and a node whose seeds are down becomes ready with any options.
 """
 
 from counter.config import Config
@@ -17,26 +21,39 @@ from counter.model.windows import is_machine_zone
 
 def check(name: str, meta: Meta, config: Config) -> None:
     """Raise ConfigError if a file is for another cluster or time zone. `name` is for the error."""
-    # A node cannot start with the zone "localtime", so such a file takes the name of any zone.
-    zone = config.time_zone if is_machine_zone(meta.time_zone) else meta.time_zone
+    zone = meta.time_zone
+    if is_machine_zone(zone):
+        # A node cannot start with the zone "localtime", so such a file takes on another zone for
+        # good. Only the operator knows which one was meant.
+        if not config.has_explicit_time_zone:
+            raise ConfigError(
+                f"{name} was written with --time-zone {zone}, which is no zone's name;"
+                " add --time-zone with the zone of the machine that wrote it, such as Europe/Berlin"
+            )
+        zone = config.time_zone
+
     if (meta.cluster, zone) != (config.cluster, config.time_zone):
         options = f"--cluster {meta.cluster} --time-zone {zone}"
         raise ConfigError(f"{name} was written with {options}; use those, or another file")
 
 
 def check_at_startup(path: str, meta: Meta, config: Config) -> None:
-    """Like check(), but leave it to the node's seeds to judge options that are not settled."""
-    if meta.is_settled or not config.peers:
+    """Like check(), but leave it to the node's seeds to judge options that are not binding."""
+    if meta.are_options_binding or not config.peers:
         check(path, meta, config)
 
 
-def settle(new: Meta, saved: Meta, *, has_joined: bool) -> Meta:
-    """Return the metadata to save in place of `saved`. `new` has the node's current options.
+def update_binding(new: Meta, saved: Meta, *, has_joined: bool) -> Meta:
+    """Return `new`, with the fields that say whether its options are binding filled in.
 
-    Changed options are saved only once a peer has accepted them. Otherwise one start with a second
-    mistake, while the seeds were down, would tie the file to that mistake.
+    Args:
+        new: The metadata that is about to be saved, with the node's current options and peers.
+        saved: The metadata that the file has now.
+        has_joined: Whether the node has become ready.
     """
-    is_unchanged = (new.cluster, new.time_zone) == (saved.cluster, saved.time_zone)
-    if saved.is_settled or new.members or (has_joined and is_unchanged):
-        return new._replace(is_settled=True)
-    return new._replace(cluster=saved.cluster, time_zone=saved.time_zone, is_settled=False)
+    differ = (new.cluster, new.time_zone) != (saved.cluster, saved.time_zone)
+    have_changed = saved.have_options_changed or differ
+    are_binding = (
+        saved.are_options_binding or bool(new.members) or (has_joined and not have_changed)
+    )
+    return new._replace(are_options_binding=are_binding, have_options_changed=have_changed)

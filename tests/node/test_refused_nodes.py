@@ -50,17 +50,36 @@ def test_options_that_a_peer_has_accepted_are_binding(node, data, mistake):
         count_while_refused(node, data, mistake)
 
 
-def test_options_that_no_peer_has_accepted_are_not_saved(node, start_node, data):
-    """The second mistake is made while the seed seems to be down, so the node becomes ready."""
-    count_while_refused(node, data, {"cluster": "first"})
-    with run_node(peers=[UNREACHABLE], join_timeout=0, data=data, cluster="second") as alone:
+def count_while_the_seed_is_down(data, **options):
+    """Add 1 order at a node that becomes ready without a peer, and stop that node."""
+    with run_node(peers=[UNREACHABLE], join_timeout=0, data=data, **options) as alone:
         wait_until(lambda: alone.app.cluster.has_joined)
-        alone.post("/increment/orders?durable=true")
+        assert alone.post("/increment/orders?durable=true").status_code == 200
 
-    with pytest.raises(ConfigError, match="written with --cluster first"):
-        start_node(data=data, cluster="second")
+
+@pytest.mark.parametrize("starts", [1, 2])
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_changed_options_that_no_peer_has_accepted_are_not_binding(
+    node, start_node, data, mistake, starts
+):
+    """A supervisor may start the node again with the second mistake, which is then no change."""
+    count_while_refused(node, data, {"cluster": "first"})
+    for _ in range(starts):
+        count_while_the_seed_is_down(data, **mistake)
+
     start_node(peers=[node.address], data=data)
-    wait_until(lambda: node.count("orders") == 10)
+    wait_until(lambda: node.count("orders") == 9 + starts)
+
+
+@pytest.mark.parametrize("options", MISTAKES)
+def test_a_file_records_changed_options_before_a_peer_has_accepted_them(
+    node, start_node, data, tmp_path, options
+):
+    count_while_refused(node, data, {"cluster": "first"})
+    count_while_the_seed_is_down(data, **options)
+
+    recovery.check_restore(Config(data=str(tmp_path / "other"), **options), data)
+    assert start_node(data=data, **options).count("orders") == 10
 
 
 def test_the_options_of_a_node_that_has_been_ready_are_binding(node, start_node, data):

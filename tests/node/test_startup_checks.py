@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from counter import commands, recovery
-from counter.config import Config
+from counter.config import Config, parse_arguments
 from counter.disk.backups import back_up
 from counter.errors import ConfigError
 from tests.helpers import run_node, wait_until
@@ -115,3 +115,21 @@ def test_a_file_that_was_written_with_the_zone_of_the_machine_takes_a_named_zone
         assert new.post("/increment?durable=true").status_code == 200
     with pytest.raises(ConfigError, match="--time-zone Asia/Tokyo"):
         start_node(data=data)
+
+
+def test_a_file_that_was_written_with_the_zone_of_the_machine_does_not_take_the_default_zone(
+    localtime, tmp_path
+):
+    data = str(tmp_path / "data")
+    with run_node(data=data, time_zone="localtime") as old:
+        wait_until(lambda: old.app.cluster.has_joined)
+        old.post("/increment/orders")
+
+    with pytest.raises(ConfigError, match="add --time-zone"), run_node(data=data):
+        pass
+    with pytest.raises(ConfigError, match="add --time-zone"):
+        recovery.check_restore(parse_arguments(["--data", f"{data}2"]), data)
+
+    recovery.check_restore(parse_arguments(["--data", f"{data}2", "--time-zone", "UTC"]), data)
+    with run_node(data=data, time_zone="UTC") as new:
+        assert new.count("orders") == 1
