@@ -18,7 +18,7 @@ import stat
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -100,13 +100,20 @@ def _print_backup(path: str, tracker: Tracker) -> Meta:
         if sys.platform != "win32" and os.path.sameopenfile(output.fileno(), sys.stderr.fileno()):
             raise ConfigError("messages would garble the backup; leave out 2>&1")
 
+        is_regular_file = stat.S_ISREG(os.fstat(output.fileno()).st_mode)
+        if is_regular_file and sys.platform != "win32":
+            # The shell has created the file, usually readable by all. This fails if the file is
+            # another user's, or its file system has no modes, but the backup is still worth having.
+            with suppress(OSError):
+                os.fchmod(output.fileno(), database.PRIVATE_MODE)
+
         with (
             backups.scratch_copy(path, tracker, beside=path) as (copy, meta),
             copy.open("rb") as file,
         ):
             tracker.begin("writing the backup")
             shutil.copyfileobj(file, output)
-        if stat.S_ISREG(os.fstat(output.fileno()).st_mode):  # A pipe cannot be fsynced.
+        if is_regular_file:  # A pipe cannot be fsynced.
             output.flush()
             os.fsync(output.fileno())
     return meta

@@ -138,6 +138,30 @@ def test_redirected_backup_fails_unless_the_disk_confirms_it(run, running, monke
     assert sizes == [os.path.getsize("new.db")]
 
 
+def test_redirected_backup_is_private(running):
+    with open("new.db", "wb") as file:
+        os.chmod("new.db", 0o644)
+        assert run_in_process_of_its_own("backup - --data a.db", stdout=file).returncode == 0
+    assert os.stat("new.db").st_mode & 0o777 == 0o600
+
+
+def test_redirected_backup_succeeds_if_its_mode_cannot_be_changed(run, running, monkeypatch):
+    with open("new.db", "w") as file, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", file)
+        patch.setattr(os, "fchmod", Mock(side_effect=PermissionError))
+        assert run("backup - --data a.db").status == 0
+    assert count(load("new.db"), "orders") == 43
+
+
+def test_backup_leaves_the_mode_of_a_named_pipe_alone(run, running, monkeypatch):
+    os.mkfifo("pipe")
+    os.chmod("pipe", 0o644)
+    with open("pipe", "r+b", buffering=0) as pipe, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", pipe)
+        assert run("backup - --data a.db").status == 0  # The backup fits in the pipe's buffer.
+    assert os.stat("pipe").st_mode & 0o777 == 0o644
+
+
 def test_backup_can_go_to_a_pipe(running):
     result = run_in_process_of_its_own("backup - --data a.db", stdout=subprocess.PIPE)
     assert result.returncode == 0
