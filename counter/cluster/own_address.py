@@ -13,11 +13,11 @@ class OwnAddress:
     """This node's HOST:PORT. It needs no lock: if threads race, any of their results will do.
 
     Attributes:
-        settled: The address, or None while this node is still guessing.
+        adopted: The address, or None while this node is still guessing.
     """
 
     def __init__(self, config: Config) -> None:
-        self.settled = config.advertise
+        self.adopted = config.advertise
         self._host = config.host
         self._port = config.port
         self._guess: str | None = None
@@ -25,13 +25,13 @@ class OwnAddress:
     def set_port(self, port: int) -> None:
         """Use the port that was actually bound."""
         self._port = port
-        if self.settled is None and not addresses.is_wildcard(self._host):
-            self.settled = addresses.join_address(self._host, port)
+        if self.adopted is None and not addresses.is_wildcard(self._host):
+            self.adopted = addresses.join_address(self._host, port)
 
     def advertise_to(self, peer_address: str) -> str:
         """Return the address to put in a message for a peer."""
-        if self.settled is not None:
-            return self.settled
+        if self.adopted is not None:
+            return self.adopted
 
         self._guess = self._towards(peer_address) or self._guess
         return self._guess or addresses.join_address("127.0.0.1", self._port)
@@ -42,7 +42,7 @@ class OwnAddress:
         The usual guess comes from the route to the peer. But a peer that lacks --host advertises
         127.0.0.1, so this node would guess 127.0.0.1 too, and neither could sync with the other.
         """
-        if self.settled is not None or self._guess is not None:
+        if self.adopted is not None or self._guess is not None:
             return
         is_on_this_machine = self._towards(called_address) == called_address
         if is_on_this_machine:  # Otherwise the peer has called a proxy or a forwarded port.
@@ -50,8 +50,8 @@ class OwnAddress:
 
     def record_response(self, peer_address: str) -> None:
         """If this node has no address yet, adopt the one that routes to a peer that responded."""
-        if self.settled is None:
-            self.settled = self._towards(peer_address)
+        if self.adopted is None:
+            self.adopted = self._towards(peer_address)
 
     def _towards(self, peer_address: str) -> str | None:
         """Return our HOST:PORT on the route to a peer, or None if it is a loopback address."""
