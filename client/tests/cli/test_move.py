@@ -1,0 +1,368 @@
+"""`counter move`, against real nodes."""
+
+import contextlib
+import itertools
+import random
+import secrets
+from datetime import datetime, timedelta, timezone
+from unittest.mock import Mock
+
+import pytest
+from counter_client import Row
+from counter_client.cli.mover import command, writing
+from counter_client.testing import run_node
+from counter_client.transport.failover import Failover
+from counter_client.transport.transport import Transport
+from counter_client.values import batches
+
+from tests.helpers import wait_until, write_private
+
+DELETE_ADVICE = "counter delete --strict"
+
+
+def day(age):
+    return str(datetime.now(timezone.utc).date() - timedelta(days=age))
+
+
+def add(counters, rows, **options):
+    for batch in batches(rows):
+        counters.write_rows(batch, atomic=True, **options)
+
+
+def read(counters, prefix=""):
+    """Return the counts that are not 0, by name and start."""
+    return {(name, at): count for name, at, count in counters.rows(prefix) if count}
+
+
+@pytest.fixture
+def start(run, connect, monkeypatch, tmp_path):
+    """A function that starts a node, or one more in the same cluster, and returns its client.
+
+    The command uses all of these nodes, in order.
+    """
+    clients = []
+    secret = write_private(tmp_path / "secret", secrets.token_hex(32))
+    with contextlib.ExitStack() as stack:
+
+        def start(*options, **client_options):
+            peers = [f"--peers={clients[0].servers[0].removeprefix('http://')}"] if clients else []
+            url = stack.enter_context(run_node(f"--secret-file={secret}", *options, *peers))
+            clients.append(connect(url, **client_options))
+            monkeypatch.setenv("COUNTER_SERVERS", ",".join(each.servers[0] for each in clients))
+            return clients[-1]
+
+        yield start
+
+
+@pytest.fixture
+def before_batch(monkeypatch):
+    """A function that makes the command call `action(number)` before each batch, from number 1."""
+    send_moves = command.send_moves
+
+    def before_batch(action):
+        numbers = iter(range(1, 1000))
+
+        def send_after_action(*arguments):
+            action(next(numbers))
+            return send_moves(*arguments)
+
+        monkeypatch.setattr(command, "send_moves", send_after_action)
+
+    return before_batch
+
+
+# Renaming and merging
+
+
+def test_rename_moves_every_window_and_no_similar_counter(run, start):
+    node = start()
+    add(node, [Row("a@1m", None, 1), Row("a@1mo", None, 2), Row("a", None, 3), Row("ab", None, 4)])
+    add(node, [Row("a@1d", day(age), age + 1) for age in range(399)])
+    history = node.windows("a@1d")
+
+    status, output, errors = run("move", "a@24h", "b@1d")
+    assert (status, output, DELETE_ADVICE in errors) == (0, "windows moved: 399\n", True)
+    assert node.windows("b@1d") == history
+    assert node.count("a@1d", last="all") == 0
+
+    assert run("move", "a@1m", "b@60s").stdout == "windows moved: 1\n"
+    assert run("move", "a", "b").stdout == "windows moved: 1\n"
+    assert [name for name, _at in read(node, "a")] == ["a@1mo", "ab"]
+
+
+def test_merge_adds_to_what_new_has_and_a_second_run_changes_nothing(run, counters):
+    counters.increment_many({"merge/a": 1, "merge/b": 20, "merge/c": 300})
+    for moved in (2, 0):
+        status, output, _ = run("move", "merge/a", "merge/b", "merge/c")
+        assert (status, output) == (0, f"windows moved: {moved}\n")
+        assert dict(counters.counts("merge/")) == {"merge/a": 0, "merge/b": 0, "merge/c": 321}
+
+
+def test_negative_count_moves_with_a_warning(run, counters):
+    counters.increment("negative/a", -9)
+    status, _, errors = run("move", "negative/a", "negative/b")
+    assert (status, counters.count("negative/b")) == (0, -9)
+    assert "negative counts, which lower those of NEW: 1, such as -9 in negative/a" in errors
+
+
+def test_prefixes_merge_and_leave_their_unique_counters(run, counters):
+    counters.increment_many({"site/a/x@1mo": 1, "site/b/x@1mo": 2, "site/a/plain:unique": 4})
+    counters.add_member("site/a/users@1mo:unique", "ann")
+    status, _, errors = run("move", "--prefix", "site/a/", "site/b/", "site/c/", "--yes")
+    assert status == 0
+    assert dict(counters.counts("site/c/")) == {"site/c/plain:unique": 4, "site/c/x@1mo": 3}
+    assert "left behind: site/a/users@1mo:unique\n" in errors
+    assert "deleting the prefix would erase them" in errors
+
+
+def test_any_name_survives_the_export_and_fits_in_a_batch(run, start):
+    node = start()
+    rng = random.Random(1)
+    pieces = [*"'\",;=+-* \\%./\ufeff\uff1d\u00a0", "Total", "é", "😀" * 12]
+    names = {"".join(rng.choices(pieces, k=rng.randint(1, 5))) for _ in range(600)}
+    rows = [
+        Row(f"={name}x{rng.choice(['', ' ', ','])}{rng.choice(['', '@1mo'])}", None, number + 1)
+        for number, name in enumerate(sorted(names))
+        if "/." not in name
+    ]
+    add(node, rows)
+    before = dict(node.counts())
+
+    assert run("move", "--prefix", "=", " '-", "--yes").status == 0
+    moved = {f" '-{name[1:]}": count for name, count in before.items()}
+    assert dict(node.counts()) == moved | dict.fromkeys(before, 0)
+
+
+@pytest.mark.parametrize("zone", ["Europe/Berlin", "Africa/Cairo", "America/Havana"])
+def test_windows_keep_their_times_across_summer_time(run, start, zone):
+    """In Cairo, summer time skips a midnight. In Havana, its end also repeats one."""
+    node = start(f"--time-zone={zone}", "--keep=@3h=3000")
+    now = node.now()
+    for width, hours in [("3h", 3), ("1d", 24), ("1w", 168), ("1mo", 720)]:
+        ages = range(0, 370 * 24, hours)
+        add(node, [Row(f"a/x@{width}", now - age * 3600, age + 1) for age in ages])
+    expected = {(f"b{name[1:]}", at): count for (name, at), count in read(node).items()}
+
+    assert run("move", "--prefix", "a/", "b/", "--yes").status == 0
+    assert read(node) == expected
+
+
+def test_count_for_tomorrow_moves_too(run, counters):
+    counters.increment("tomorrow/a@1d", 5, at=day(-1))
+    assert run("move", "tomorrow/a@1d", "tomorrow/b@1d").status == 0
+    assert [(row.name, row.amount) for row in counters.rows("tomorrow/")] == [
+        ("tomorrow/a@1d", 0),
+        ("tomorrow/b@1d", 5),
+    ]
+
+
+def test_dry_run_lists_the_counters_and_changes_nothing(run, counters):
+    add(counters, [Row("dry/a/x@1d", day(1), 1), Row("dry/a/x@1d", day(2), 1)])
+    before = read(counters, "dry/")
+    status, output, errors = run("move", "--prefix", "dry/a/", "dry/b/", "--dry-run")
+    assert (status, output, errors) == (0, "dry/a/x@1d\tdry/b/x@1d\nwindows to move: 2\n", "")
+    assert read(counters, "dry/") == before
+
+
+@pytest.mark.parametrize(("answer", "status", "moved"), [("n", 1, 0), ("y", 0, 7)])
+def test_prefix_moves_only_once_confirmed(run, counters, monkeypatch, answer, status, moved):
+    old, new = f"ask-{answer}/a/", f"ask-{answer}/b/"
+    counters.increment(f"{old}x", 7)
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda _prompt: answer)
+    assert run("move", "--prefix", old, new).status == status
+    assert counters.count(f"{new}x") == moved
+
+
+# Refusals
+
+
+@pytest.mark.parametrize(
+    ("arguments", "status", "message"),
+    [
+        ("no/a@1d no/b@1h", 2, "same width"),
+        ("no/a@1d no/b", 2, "same width"),
+        ("no/a no/b@", 2, "same width"),
+        ("no/a@7d no/b@1w", 2, "same width"),
+        ("no/a@1d no/a@24h", 2, "given twice"),
+        ("no/a@1d no/a@24h no/b@1d", 2, "given twice"),
+        ("no/a no/c no/a", 2, "given twice"),
+        ("no/u@1d:unique no/v@1d:unique", 2, "unique counter"),
+        ("--prefix no/a@1d no/b@1mo", 2, "cannot have an @"),
+        ("--prefix no/ no/b/", 2, "overlap"),
+        ("--prefix no/a no/", 2, "overlap"),
+        ("--prefix no/a no/a yes/", 2, "overlap"),
+        ("--prefix no/a no/c no/ yes/", 2, "overlap"),
+        ("--prefix no/a ", 2, "empty"),
+        ("no/a no/missing no/b", 1, "there is no counter no/missing"),
+        ("no/ no/b", 1, "there is no counter no/"),
+        ("--prefix no/a no/missing no/b", 1, "no counter begins with no/missing"),
+        ("no/a no/..", 1, "a counter name must be"),
+        (f"--prefix no/ {'x' * 253}", 1, "a counter name must be"),
+        ("no/a no/b --strict", 2, "--strict"),
+    ],
+)
+def test_refusal_changes_nothing(run, counters, arguments, status, message):
+    counters.increment_many({"no/a": 1, "no/a@1d": 1, "no/c": 1, "no/long": 1})
+    before = read(counters, "no/")
+    result = run("move", "--yes", *arguments.split(" "))
+    assert (result.status, result.stdout, message in result.stderr) == (status, "", True)
+    assert read(counters, "no/") == before
+
+
+@pytest.mark.parametrize(
+    ("grants", "message"),
+    [
+        (["write a/eu/", "write b/"], "may not read all of a/"),
+        (["read a/", "write b/"], "may not write all of a/"),
+        (["write a/", "write b/eu/"], "b/us/x"),
+    ],
+)
+def test_token_must_cover_old_and_new(run, start, tmp_path, monkeypatch, grants, message):
+    lines = ["write admin", *[grant.replace(" ", " narrow ") for grant in grants]]
+    tokens = write_private(tmp_path / "tokens", "\n".join(lines))
+    node = start(f"--token-file={tokens}", token="admin")
+    node.increment_many({"a/eu/x": 5, "a/us/x": 7})
+    monkeypatch.setenv("COUNTER_TOKEN", "narrow")
+    status, _, errors = run("move", "--prefix", "a/", "b/", "--yes")
+    assert (status, message in errors) == (1, True)
+    assert dict(node.counts()) == {"a/eu/x": 5, "a/us/x": 7}
+
+
+def test_token_needs_no_more_than_old_and_new(run, start, tmp_path, monkeypatch):
+    tokens = write_private(tmp_path / "tokens", "write narrow a/\nwrite narrow b/")
+    node = start(f"--token-file={tokens}", token="narrow")
+    node.increment("a/x", 5)
+    monkeypatch.setenv("COUNTER_TOKEN", "narrow")
+    for _ in range(2):
+        assert run("move", "--prefix", "a/", "b/", "--yes").status == 0
+    assert dict(node.counts()) == {"a/x": 0, "b/x": 5}
+
+
+# Retention and capacity
+
+
+def test_new_must_be_kept_as_far_back_as_old(run, start):
+    node = start("--keep=b@1d=7")
+    add(node, [Row("a@1d", day(1), 1), Row("a@1d", day(30), 2)])
+    status, _, errors = run("move", "a@1d", "b@1d")
+    assert (status, "raise --keep for NEW" in errors) == (1, True)
+    assert read(node, "b") == {}
+
+
+def test_window_that_expires_meanwhile_holds_up_no_other(run, start, before_batch):
+    node = start("--keep=@1s=2")
+    node.increment_many({"a/brief@1s": 1, "a/plain": 5})
+    before_batch(lambda _number: wait_until(lambda: not read(node, "a/brief")))
+    assert run("move", "--prefix", "a/", "b/", "--yes").stdout == "windows moved: 1\n"
+    assert read(node) == {("b/plain", None): 5}
+
+
+def test_history_that_only_another_node_shows_is_not_taken_for_moved(run, start):
+    short, long = start("--keep=@1d=7"), start("--keep=@1d=100")
+    add(long, [Row("a@1d", day(1), 1), Row("a@1d", day(30), 20)])
+    status, _, errors = run("move", "a@1d", "b@1d")
+    assert (status, "the same --keep" in errors, DELETE_ADVICE in errors) == (75, True, False)
+
+    servers = ",".join(long.servers + short.servers)
+    assert run("move", "a@1d", "b@1d", "--servers", servers).status == 0
+    assert long.count("b@1d", last="all") == 21
+
+
+@pytest.mark.parametrize(("limit", "status"), [(1300, 1), (2000, 75)])
+def test_full_node_gets_no_advice_to_delete(run, start, limit, status):
+    node = start(f"--max-windows={limit}")
+    add(node, [Row(f"a/{page}@1d", day(age), 1) for page in range(4) for age in range(300)])
+    result = run("move", "--prefix", "a/", "b/", "--yes")
+    assert (result.status, "delet" in result.stderr) == (status, False)
+    assert "raise the nodes' --max-windows" in result.stderr and "again" in result.stderr
+    assert node.sum(last="all").total == 1200
+
+
+# Other writers, and failures
+
+
+def test_increments_that_arrive_meanwhile_move_too(run, counters, before_batch):
+    counters.increment("late/a", 100)
+    before_batch(lambda number: number == 1 and counters.increment("late/a", 7))
+    assert run("move", "late/a", "late/b").status == 0
+    assert dict(counters.counts("late/")) == {"late/a": 0, "late/b": 107}
+
+
+def test_move_says_what_is_left_if_old_is_still_written(run, counters, before_batch):
+    counters.increment("busy/a", 100)
+    before_batch(lambda _number: counters.increment("busy/a"))
+    status, _, errors = run("move", "busy/a", "busy/b")
+    assert (status, DELETE_ADVICE in errors) == (75, False)
+    assert "windows left: 1, such as 1 in busy/a" in errors and "still writes" in errors
+    assert counters.sum("busy/").total == 100 + command.MAX_PASSES
+
+
+def test_count_that_another_run_has_moved_too_is_corrected(run, counters, before_batch):
+    counters.increment("twice/a", 100)
+    other_run = {"twice/a": -100, "twice/b": 100}
+    before_batch(lambda number: number == 1 and counters.increment_many(other_run))
+    assert run("move", "twice/a", "twice/b").status == 0
+    assert dict(counters.counts("twice/")) == {"twice/a": 0, "twice/b": 100}
+
+
+def test_interrupted_move_keeps_the_sum_and_a_second_run_finishes(run, start, before_batch):
+    def interrupt_once(number):
+        if number == 2:
+            raise KeyboardInterrupt
+
+    node = start()
+    add(node, [Row(f"a/{number}", None, 1) for number in range(1000)])
+    before_batch(interrupt_once)
+    status, _, errors = run("move", "--prefix", "a/", "b/", "--yes")
+    left = node.sum("a/").total
+    assert (status, f"windows left: {left};" in errors) == (130, True)
+    assert 0 < left == 1000 - node.sum("b/").total
+
+    assert run("move", "--prefix", "a/", "b/", "--yes").stdout == f"windows moved: {left}\n"
+    assert node.sum("b/").total == 1000
+
+
+def test_batch_that_two_nodes_have_received_moves_once(run, start, monkeypatch):
+    nodes = [start() for _ in range(3)]
+    nodes[2].increment_many({"a": 5, "b": 5})
+    send = Failover.send
+
+    def send_also_to_last_node(failover, request, deadline):
+        if request.key:
+            failover.nodes[-1].send(request, deadline)
+        return send(failover, request, deadline)
+
+    monkeypatch.setattr(Failover, "send", send_also_to_last_node)
+    assert run("move", "a", "b", "c").status == 0
+    assert [dict(node.counts()) for node in nodes] == [{"a": 0, "b": 0, "c": 10}] * 3
+
+
+def test_every_node_has_the_move_even_if_each_request_goes_to_another(run, start, monkeypatch):
+    nodes = [start() for _ in range(3)]
+    add(nodes[2], [Row(f"a/{number}", None, 1) for number in range(1000)])
+
+    def rotate(failover):
+        failover.nodes.append(failover.nodes.pop(0))
+        return list(failover.nodes)
+
+    monkeypatch.setattr(Failover, "nodes_in_order", rotate)
+    assert run("move", "--prefix", "a/", "b/", "--yes").stdout == "windows moved: 1,000\n"
+    assert [(node.sum("a/").total, node.sum("b/").total) for node in nodes] == [(0, 1000)] * 3
+
+
+def test_move_fails_until_every_node_has_confirmed_it(run, start, monkeypatch):
+    """A second run has nothing to write, and must wait for the first run's writes all the same."""
+    nodes = [start() for _ in range(3)]
+    nodes[0].increment("a", 5)
+    write = Transport.write
+
+    def miss_the_third_copy(transport, request, **options):
+        if options.get("acks") == 3:
+            options.update(acks=4, deadline=1)
+        return write(transport, request, **options)
+
+    monkeypatch.setattr(Transport, "write", miss_the_third_copy)
+    monkeypatch.setattr(writing, "time", Mock(monotonic=itertools.count(step=1000).__next__))
+    for _ in range(2):
+        status, _, errors = run("move", "a", "b")
+        assert (status, "not every node" in errors, DELETE_ADVICE in errors) == (75, True, False)
