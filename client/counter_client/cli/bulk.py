@@ -1,4 +1,4 @@
-"""Makes sure that the writes of an import or a deletion survive a node's crash.
+"""Makes sure that the writes of an import, a move or a deletion survive a node's crash.
 
 A node responds before it has replicated or saved a write, so a crash can lose its latest writes.
 Waiting for a copy of each write would be slow, so a command waits only once, at its end. It sends a
@@ -178,6 +178,37 @@ def confirm_writes(counters: BulkClient, remedy: str) -> None:
         warn("the node reaches no peer and has no data file, so a crash now would lose the writes")
 
 
+def wait_for_every_node(counters: BulkClient) -> None:
+    """Wait until all nodes have the writes that any node has now, if the token may write.
+
+    Raises:
+        CounterError: A node is unreachable, or has not confirmed its copy in time.
+    """
+    name = counters.transport.written_name or find_writable_name(counters)
+    if name is None:
+        return
+
+    # A fresh read gathers all writes at one node, and a barrier spreads what its node has. The
+    # second round is for a client that fails over between the two.
+    with show_progress("Waiting for every node"):
+        for _round in range(2):
+            request = Request("GET", "/counts", query={"name": name})
+            node_count = counters.transport.read(request, fresh=True).fields["nodes"]
+            if not repeat_barrier(counters, name, acks=node_count):
+                raise NotSafeYet("not every node has confirmed a copy; see `counter status`")
+
+
+def repeat_barrier(counters: BulkClient, name: str, **concern: Any) -> bool:
+    """Wait for a barrier until the client's deadline, and return whether it was confirmed."""
+    # A request waits only for about a second. With a key, each repeat waits for the same barrier.
+    key = generate_key(KEY_TTL_S)
+    ends_at = time.monotonic() + counters.deadline
+    while not counters.write_rows([Row(name, None, 0)], key=key, **concern).confirmed:
+        if time.monotonic() > ends_at:
+            return False
+    return True
+
+
 def find_writable_name(counters: BulkClient) -> str | None:
     prefixes = counters.read_write_prefixes()
     return f"{prefixes[0]}barrier" if prefixes else None
@@ -202,16 +233,11 @@ def wait_for_copy(counters: BulkClient, name: str) -> bool:
     Raises:
         NotSafeYet: A reachable peer or the data file has not confirmed its copy in time.
     """
-    # A request waits only for about a second. With a key, each repeat waits for the same barrier.
-    key = generate_key(KEY_TTL_S)
-
-    def send_barrier(**concern: Any) -> bool:
-        return counters.write_rows([Row(name, None, 0)], key=key, **concern).confirmed
-
+    key = generate_key(KEY_TTL_S)  # Each repeat then waits for the same barrier.
     node = counters.read_node_status()
     ends_at = time.monotonic() + counters.deadline
     while node.has_peers and node.reaches_peer is not False:
-        if send_barrier(acks=2):
+        if counters.write_rows([Row(name, None, 0)], key=key, acks=2).confirmed:
             return True
         node = counters.read_node_status()  # The peer may have died meanwhile.
         # A caller who is not told of a dead peer turns to the data file at once.
@@ -219,10 +245,8 @@ def wait_for_copy(counters: BulkClient, name: str) -> bool:
             break
 
     if node.has_data_file:
-        ends_at = time.monotonic() + counters.deadline
-        while not send_barrier(durable=True):
-            if time.monotonic() > ends_at:
-                raise NotSafeYet("the node has not saved its data file; see `counter status`")
+        if not repeat_barrier(counters, name, durable=True):
+            raise NotSafeYet("the node has not saved its data file; see `counter status`")
         return True
     if node.reaches_peer:
         raise NotSafeYet("no second node has confirmed a copy; see `counter status`")

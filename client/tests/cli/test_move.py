@@ -1,18 +1,16 @@
 """`counter move`, against real nodes."""
 
 import contextlib
-import itertools
 import random
 import secrets
 from datetime import datetime, timedelta, timezone
-from unittest.mock import Mock
 
 import pytest
 from counter_client import Row
-from counter_client.cli.mover import command, writing
+from counter_client.cli import bulk
+from counter_client.cli.mover import command
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
-from counter_client.transport.transport import Transport
 from counter_client.values import batches
 
 from tests.helpers import wait_until, write_private
@@ -354,15 +352,12 @@ def test_move_fails_until_every_node_has_confirmed_it(run, start, monkeypatch):
     """A second run has nothing to write, and must wait for the first run's writes all the same."""
     nodes = [start() for _ in range(3)]
     nodes[0].increment("a", 5)
-    write = Transport.write
+    repeat_barrier = bulk.repeat_barrier
 
-    def miss_the_third_copy(transport, request, **options):
-        if options.get("acks") == 3:
-            options.update(acks=4, deadline=1)
-        return write(transport, request, **options)
+    def miss_the_third_copy(*arguments, acks):
+        return repeat_barrier(*arguments, acks=acks) and acks < 3
 
-    monkeypatch.setattr(Transport, "write", miss_the_third_copy)
-    monkeypatch.setattr(writing, "time", Mock(monotonic=itertools.count(step=1000).__next__))
+    monkeypatch.setattr(bulk, "repeat_barrier", miss_the_third_copy)
     for _ in range(2):
         status, _, errors = run("move", "a", "b")
         assert (status, "not every node" in errors, DELETE_ADVICE in errors) == (75, True, False)

@@ -8,5 +8,5 @@ is reset or deleted, since that would also erase the increments that arrive mean
     command.py   The options, the order of the steps, and the messages.
     renaming.py  Checks OLD and NEW, and gives each counter its new name.
     reading.py   Finds the counts that OLD still has.
-    writing.py   Checks and sends the batches, and waits until every node has them.
+    writing.py   Checks and sends the batches.
 """

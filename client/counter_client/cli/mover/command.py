@@ -9,7 +9,7 @@ import click
 from ...errors import CounterError, Refused
 from ...problems import Problem
 from ..base import complete_name, describe_outage, describe_refusal, main
-from ..bulk import BulkClient, BulkCommand, confirm_writes
+from ..bulk import BulkClient, BulkCommand, confirm_writes, wait_for_every_node
 from ..output import (
     ExitStatus,
     advise_retry,
@@ -21,7 +21,7 @@ from ..output import (
 )
 from .reading import Contents, Move, read_contents, read_other_nodes
 from .renaming import Renaming, parse_renamings
-from .writing import drop_expired, find_rejection, send_moves, split_moves, wait_for_every_node
+from .writing import drop_expired, find_rejection, send_moves, split_moves
 
 MAX_PASSES = 4
 
@@ -95,6 +95,8 @@ def move_until_empty(
         # Wait even if there was nothing to move, since an earlier run may have stopped right here.
         # And wait before the read, so that no crash can undo what the read finds.
         confirm_writes(counters, RUN_AGAIN)
+        # At a node that lacks the move, a deletion of OLD would erase the increments but not the
+        # subtractions, and leave OLD negative.
         wait_for_every_node(counters)
         contents = read_contents(counters, renamings)
         if not contents.moves:

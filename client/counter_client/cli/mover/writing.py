@@ -1,17 +1,13 @@
-"""Checks and sends the batches of `counter move`, and waits until every node has them."""
+"""Checks and sends the batches of `counter move`."""
 
 import json
-import time
 from collections.abc import Iterator
 from functools import cache
 
-from ...errors import NotSafeYet, Refused
-from ...keys import generate_key
+from ...errors import Refused
 from ...problems import Problem
-from ...transport.messages import Request
-from ...values import MAX_BATCH_ROWS, AnyRow, Rejection, Row, split_batches
-from ..base import KEY_TTL_S
-from ..bulk import BulkClient, find_writable_name
+from ...values import MAX_BATCH_ROWS, AnyRow, Rejection, split_batches
+from ..bulk import BulkClient
 from ..output import show_progress
 from ..transfer import check_batch, send_batch
 from .reading import Move
@@ -69,33 +65,3 @@ def send_moves(counters: BulkClient, batch: list[Move]) -> int:
                 raise
             batch = remaining
     return len(batch)
-
-
-def wait_for_every_node(counters: BulkClient) -> None:
-    """Wait until all nodes have the writes that any node has now.
-
-    A node that lacks a move still has OLD's increments without the subtractions. Deleting OLD there
-    would erase only the increments, and leave OLD negative.
-
-    Raises:
-        CounterError: A node is unreachable, or has not confirmed its copy in time.
-    """
-    name = counters.transport.written_name or find_writable_name(counters)
-    assert name is not None, "the token may write OLD"
-
-    # The fresh read gathers all writes at one node, and a barrier (see bulk.py) spreads what its
-    # node has. The second round is for a client that fails over between the two.
-    with show_progress("Waiting for every node"):
-        for _round in range(2):
-            request = Request("GET", "/counts", query={"name": name})
-            node_count = counters.transport.read(request, fresh=True).fields["nodes"]
-            send_barrier(counters, name, acks=node_count)
-
-
-def send_barrier(counters: BulkClient, name: str, *, acks: int) -> None:
-    # A request waits only for about a second. With a key, each repeat waits for the same barrier.
-    key = generate_key(KEY_TTL_S)
-    ends_at = time.monotonic() + counters.deadline
-    while not counters.write_rows([Row(name, None, 0)], key=key, acks=acks).confirmed:
-        if time.monotonic() > ends_at:
-            raise NotSafeYet("not every node has confirmed the writes; see `counter status`")
