@@ -1,4 +1,4 @@
-"""Jobs that load, export or delete many counters at once."""
+"""Jobs that load, move, export or delete many counters at once."""
 
 import ipaddress
 import random
@@ -55,6 +55,16 @@ def load(trial: Trial, rows: list[Row], replace: bool = False) -> None:
     caller = trial.start()
     trial.measure(lambda: caller.load(rows, replace))
     check(parse_export(trial.http().export("views/")), sorted(rows))
+
+
+@job({Command: 50}, "counters")
+def move_history(trial: Trial) -> None:
+    """`move --prefix` of the counters that import-history loads."""
+    caller, rows = trial.start_with(data.full_history)
+    trial.measure(lambda: caller.run("move", "views/", "pages/", prefix=True, yes=True))
+    moved = [row._replace(name=row.name.replace("views/", "pages/", 1)) for row in rows]
+    check(parse_export(trial.http().export("pages/")), sorted(moved))
+    check({row.amount for row in parse_export(trial.http().export("views/"))}, {0})
 
 
 @job(everywhere(50), "counters")
