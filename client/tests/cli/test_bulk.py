@@ -30,7 +30,7 @@ def copy_database(source, target):
 
 
 def changes_counts(request):
-    """Return False for a dry run, and for the writes of 0 that tie a key or wait for a copy."""
+    """Return False for a dry run, and for the writes of 0 that bind a key or wait for a copy."""
     if request.query.get("mode") == "delete":
         return True
     is_write_of_zero = request.body and list(json.loads(request.body).values()) == [0]

@@ -2,17 +2,38 @@
 
 import contextlib
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from http import HTTPStatus
-from typing import NoReturn
+from typing import Literal, NoReturn
 
 from ...client import Counters
 from ...errors import CounterError, Refused
 from ...names import MAX_NAME_BYTES, common_prefix, strip_window
-from ...values import AnyRow, Rejection
+from ...problems import Problem
+from ...values import AnyRow, Reason, Row
 from ..base import describe_outage, describe_refusal
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
 from ..transfer import check_batch
 from .key import ImportKey
+from .midnights import CALENDAR_UNITS, Midnights
+from .rejections import HOW_TO_CORRECT, Rejections
+
+Window = tuple[str, datetime]  # A counter's name, and the start of one of its windows.
+
+
+class WindowFinder:
+    """Finds the windows of rows, with one request for each distinct width and time."""
+
+    def __init__(self, counters: Counters) -> None:
+        self._counters = counters
+        self._starts: dict[tuple[str, object], datetime] = {}
+
+    def find(self, row: AnyRow) -> Window:
+        _base_name, _, suffix = row.name.partition("@")
+        if (suffix, row.at) not in self._starts:
+            [(start, _count)] = self._counters.windows(row.name, at=row.at)
+            self._starts[suffix, row.at] = start
+        return row.name, self._starts[suffix, row.at]
 
 
 @contextlib.contextmanager
@@ -34,10 +55,10 @@ def before_writing(remedy: str) -> Iterator[None]:
 
 
 def find_existing_counters(
-    counters: Counters, rows: Iterable[AnyRow], *, fresh: bool = True
+    counters: Counters, names: Iterable[str], *, fresh: bool | Literal["active"] = True
 ) -> list[str]:
-    """Return the names of the cluster's counters that appear in the rows, with any window."""
-    base_names = {strip_window(row.name) for row in rows}
+    """Return the cluster's counters that have one of the names, with any window."""
+    base_names = set(map(strip_window, names))
     if not base_names:
         return []
 
@@ -67,21 +88,45 @@ def fail_because_counters_exist(names: list[str], key: ImportKey, *, is_rerun: b
     fail(
         ExitStatus.REFUSED,
         problem,
-        f"{NOTHING_IMPORTED}; to add to those counters, run the same command with {key.options}",
-        "that would count twice any rows that you have imported before, even from a file that has"
-        " changed since; to correct such a file, add a file of only the differences",
+        f"{NOTHING_IMPORTED}; if the rows are new, run the same command with {key.options}",
+        f"rows that you have imported before would then count twice; {HOW_TO_CORRECT}",
         "or use --set to replace the file's windows, which erases any counts from other sources",
     )
 
 
 def find_rejections(
     counters: Counters, row_batches: list[list[AnyRow]], *, replace: bool
-) -> list[Rejection]:
+) -> Rejections:
     """Return the rows that the nodes would reject. `replace` is the option --set."""
     row_count = sum(map(len, row_batches))
-    rejections = []
+    rejections: Rejections = {}
+    # A million expired rows all have the same reason, whose copies would take most of the memory.
+    reasons: dict[Reason, Reason] = {}
     with show_progress(f"Checking {row_count:,} rows", row_count) as advance:
         for batch in row_batches:
-            rejections += check_batch(counters, batch, replace=replace)
+            for row, reason in check_batch(counters, batch, replace=replace):
+                rejections[row] = reasons.setdefault(reason, reason)
             advance(len(batch))
     return rejections
+
+
+def fail_if_midnights_move(counters: Counters, rows: Iterable[Row], midnights: Midnights) -> None:
+    """Exit if a row at midnight is in one window as an instant, and in another as a date.
+
+    The nodes must have accepted the rows, which have their instants.
+    """
+    finder = WindowFinder(counters)
+
+    def moves(row: Row, date: str) -> bool:
+        try:
+            return finder.find(row) != finder.find(row._replace(at=date))
+        except Refused as error:
+            if error.type == Problem.WINDOW_EXPIRED:
+                return True  # Only the date can have such a window.
+            raise
+
+    with show_progress("Comparing the rows with the cluster's time zone"):
+        for row in rows:
+            date = midnights.dates.get(row.at)
+            if date and row.name.endswith(CALENDAR_UNITS) and moves(row, date):
+                fail(ExitStatus.REFUSED, midnights.describe_ambiguity(), NOTHING_IMPORTED)

@@ -20,27 +20,35 @@ import click
 
 from ...keys import MAX_KEY_TTL_S, MIN_KEY_TTL_S
 from ...problems import Problem
-from ...values import Rejection, Row, batches
+from ...values import Row, batches
 from ..base import main
 from ..bulk import BulkClient, BulkCommand, confirm_writes
-from ..output import advise_retry, show_progress, warn
+from ..output import NOTHING_IMPORTED, advise_retry, show_progress, warn
 from .checking import (
     before_writing,
     fail_because_counters_exist,
+    fail_if_midnights_move,
     find_existing_counters,
     find_rejections,
 )
-from .key import DEFAULT_TTL_S, check_key, create_key, tie_key
-from .reading import read_rows
-from .rejections import fail_because_rows_are_rejected, warn_of_rejections
+from .files import CSV_FILE, read_file
+from .key import DEFAULT_TTL_S, bind_key, check_key, create_key
+from .midnights import Midnights
+from .rejections import (
+    HOW_TO_CORRECT,
+    Rejections,
+    fail_because_rows_are_rejected,
+    warn_of_rejections,
+)
 from .set_windows import add_up_shared_windows, fail_if_a_window_is_partly_rejected, list_suspects
-from .writing import RowFate, add_batches, report, set_batches
+from .summary import Outcome, report
+from .writing import add_batches, set_batches
 
 RUN_AGAIN = "run the same command again"
 
 
 @main.command("import", cls=BulkCommand)
-@click.argument("file", type=click.File(encoding="utf-8-sig"), default="-")
+@click.argument("file", type=CSV_FILE, default="-")
 @click.option("--add", is_flag=True, help="Add to existing counters. This needs --key.")
 @click.option("--key", metavar="NAME", help="A name for the data, such as usage-2027-01-03.")
 @click.option(
@@ -74,26 +82,37 @@ def import_(
     if add and not key:
         raise click.UsageError(
             "--add needs --key NAME, so that a second run adds nothing twice;"
-            " name the data, as in --key usage-2027-01-03. But to finish an import that ran"
-            " without --add, run it again without --add, which prints its key"
+            " name the data, as in --key usage-2027-01-03\n"
+            "If an import has stopped, repeat its command unchanged, and it says how to finish."
         )
     if key is not None and not add:
-        raise click.UsageError("--key goes only with --add")
+        raise click.UsageError("--key needs --add")
     if key_ttl and replace:
-        raise click.UsageError("--set has no key, and so takes no --key-ttl")
+        raise click.UsageError("--set has no key; remove --key-ttl")
 
     with before_writing(RUN_AGAIN):
-        rows = read_rows(file)
+        rows, midnights = read_rows(file)
     if replace:
         set_rows(counters, rows, skip_rejected=skip_rejected, dry_run=dry_run)
     else:
         ttl_s = key_ttl or DEFAULT_TTL_S
-        add_rows(counters, rows, key, ttl_s, skip_rejected=skip_rejected, dry_run=dry_run)
+        add_rows(
+            counters, rows, midnights, key, ttl_s, skip_rejected=skip_rejected, dry_run=dry_run
+        )
+
+
+def read_rows(file: TextIO) -> tuple[list[Row], Midnights]:
+    """Return one row for each name and time, in the file's order, and how midnights were read."""
+    table = read_file(file, NOTHING_IMPORTED)
+    if table.unfinished_line:
+        warn(HOW_TO_CORRECT)
+    return table.take_rows(), table.midnights
 
 
 def add_rows(
     counters: BulkClient,
     rows: list[Row],
+    midnights: Midnights,
     key_name: str | None,
     ttl_s: int,
     *,
@@ -114,7 +133,7 @@ def add_rows(
         # --add skips this lookup, so advise it only for an import that has passed the lookup once.
         with before_writing(rerun if is_rerun else RUN_AGAIN):
             with show_progress("Looking for existing counters"):
-                existing_names = find_existing_counters(counters, rows)
+                existing_names = find_existing_counters(counters, {row.name for row in rows})
         if existing_names:
             fail_because_counters_exist(existing_names, key, is_rerun=is_rerun)
 
@@ -122,31 +141,28 @@ def add_rows(
         rejections = find_rejections(counters, row_batches, replace=False)
         # A token's keys are kept apart by the names that it may write. If it skipped the others, a
         # run with a wider token would not recognize its batches, and add them again.
-        has_forbidden_rows = any(reason.type == Problem.NOT_ALLOWED for _row, reason in rejections)
+        has_forbidden_rows = any(
+            reason.type == Problem.NOT_ALLOWED for reason in rejections.values()
+        )
         can_skip = len(rejections) < len(rows) and not has_forbidden_rows
         if rejections and not (can_skip and skip_rejected):
             fail_because_rows_are_rejected(
                 rejections, add=not is_first_load, replace=False, can_skip=can_skip
             )
+        if midnights.are_ambiguous:
+            accepted = (row for row in rows if row not in rejections)
+            fail_if_midnights_move(counters, accepted, midnights)
         if dry_run:
             print_dry_run(len(rows) - len(rejections), rejections)
             if is_rerun:
                 warn("an earlier run with this key has already added some or all of these rows")
             return
         if rows:
-            tie_key(counters, key)
+            bind_key(counters, key)
 
     remedy = f"{rerun}, within {describe_duration(ttl_s)} of the first run"
     with advise_retry(f"stopped; to finish, {remedy}"):
-        skippable = {row for row, _reason in rejections}
-        summary = add_batches(
-            counters,
-            row_batches,
-            key,
-            skippable=skippable,
-            is_first_load=is_first_load,
-            remedy=remedy,
-        )
+        summary = add_batches(counters, row_batches, key, skippable=rejections, remedy=remedy)
         confirm_writes(counters, remedy)
         report(summary, rerun, replace=False, skip_rejected=skip_rejected)
 
@@ -159,11 +175,10 @@ def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_
             # This lookup is needed only for its side effect. It is a fresh read, so the node first
             # fetches every peer's counts, or fails. --set replaces only the counts that the node
             # has seen, and any others would later be added on top of the new values.
-            find_existing_counters(counters, rows)
+            find_existing_counters(counters, {row.name for row in rows})
 
         rejections = find_rejections(counters, row_batches, replace=True)
-        rejected = {row for row, _reason in rejections}
-        accepted = [row for row in rows if row not in rejected]
+        accepted = [row for row in rows if row not in rejections]
         if rejections and accepted and skip_rejected:
             fail_if_a_window_is_partly_rejected(counters, accepted, rejections)
         elif rejections:
@@ -180,12 +195,12 @@ def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_
 
     with advise_retry(f"stopped; to finish, {RUN_AGAIN}"):
         summary = set_batches(counters, row_batches, RUN_AGAIN)
-        summary.record(RowFate.IMPORTED, len(rejections), rejections)
+        summary.record(Outcome.IMPORTED, len(rejections), rejections)
         confirm_writes(counters, RUN_AGAIN)
         report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
 
 
-def print_dry_run(row_count: int, rejections: list[Rejection]) -> None:
+def print_dry_run(row_count: int, rejections: Rejections) -> None:
     click.echo(f"rows to import: {row_count:,}")
     warn_of_rejections(rejections)
 

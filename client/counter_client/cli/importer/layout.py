@@ -23,8 +23,12 @@ MAX_NAME_AND_START_LENGTH = 5000
 
 NUMBER = re.compile(r"[-+]?[0-9][0-9.,'_ ]*([eE][-+]?[0-9]+)?")
 WINDOW = re.compile(r"@[0-9]+(mo|[smhdw])\b")
-# Such as orders;1200,00 or orders|1,200, where the comma may be a part of the count.
-COMMA_IN_COUNT = re.compile(r"[^,]*(?P<separator>[;|]) *[-+]?[0-9][0-9.]*(,0+|(,[0-9]{3})+)\s*")
+# A line whose comma may be a part of the count. Files with semicolons use it as a decimal mark, as
+# in hours;7,50. After a bar it is suspect only in orders|1,200 or orders|12,00, not in api|200,17.
+COMMA_IN_COUNT = {
+    ";": re.compile(r"[^,]*; *[-+]?[0-9][0-9.'\s]*(,[0-9]+)+\s*"),
+    "|": re.compile(r"[^,]*\| *[-+]?[0-9][0-9.]*(,0+|(,[0-9]{3})+)\s*"),
+}
 UNQUOTED_THOUSANDS = "a count such as 1,200 must be written as 1200"
 
 Record = tuple[str, Start, int]  # The name, start and count in one row of the file.
@@ -37,7 +41,11 @@ class Layout(NamedTuple):
     title_lines: int
 
 
-class BadLine(Exception):
+class BadFile(Exception):
+    """Raised with the reason why a file cannot be imported."""
+
+
+class BadLine(BadFile):
     """Raised with a line's number, and the reason why the file cannot be imported."""
 
     def __init__(self, number: int, problem: object) -> None:
@@ -57,13 +65,13 @@ def find_layout(lines: list[str]) -> Layout:
             return Layout(separator, title_lines=index)
 
     rows = [line for line in lines[first:] if line.strip(f'{SEPARATORS}" \n')] or lines[-1:]
-    if not declared and all(map(COMMA_IN_COUNT.fullmatch, rows)):
-        other = COMMA_IN_COUNT.sub(r"\g<separator>", rows[0])
-        raise BadLine(
-            lines.index(rows[0]) + 1,
-            f"{quote_cell(rows[0].strip())} may be separated by commas or by '{other}';"
-            f" add a header, such as name{other}count",
-        )
+    for other, comma_in_count in COMMA_IN_COUNT.items():
+        if not declared and all(map(comma_in_count.fullmatch, rows)):
+            raise BadLine(
+                lines.index(rows[0]) + 1,
+                f"{quote_cell(rows[0].strip())} may be separated by commas or by '{other}';"
+                f" add a header that shows which: name,count or name{other}count",
+            )
     return Layout(choose_separator(rows[0], separators), title_lines=first)
 
 

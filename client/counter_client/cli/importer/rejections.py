@@ -1,6 +1,8 @@
 """Lists the rows that nodes reject, with the advice that suits their reasons."""
 
 import sys
+from collections.abc import Container, Iterable
+from itertools import islice
 from typing import NoReturn
 
 from ...problems import Problem
@@ -13,42 +15,42 @@ MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
 ADVICE_BY_PROBLEM: dict[str, str] = {
     Problem.COUNTERS_FULL: "raise the nodes' --max-counters",
     Problem.WINDOWS_FULL: "raise the nodes' --max-windows",
+    Problem.WINDOW_EXPIRED: "remove the expired rows, or do what their lines above advise",
     Problem.NOT_ALLOWED: "remove those rows, or use a token that may write them",
 }
 CORRECT_THE_FILE = "correct the file"
 IF_IMPORTED_BEFORE = "if you have imported this file before, import only the rejected rows instead"
-HOW_TO_CORRECT_EVENTS = (
-    "--set needs one row for each window; to correct an imported file that has several, "
-    "add a file of only the differences, such as a row with 1 to change 10 to 11"
+HOW_TO_CORRECT = (
+    "to correct an earlier import, run `counter diff IMPORTED.csv CORRECTED.csv`,"
+    " and import its output with --add --key NEW-NAME"
 )
+ONE_ROW_PER_WINDOW = "--set needs one row for each window, dated at the window's start"
+
+Rejections = dict[AnyRow, Reason]
 
 
 def fail_because_rows_are_rejected(
-    rejections: list[Rejection], *, add: bool, replace: bool, can_skip: bool
+    rejections: Rejections, *, add: bool, replace: bool, can_skip: bool
 ) -> NoReturn:
     """List the rejected rows, and exit with the advice that suits their reasons."""
-    remedies = sorted({choose_remedy(reason) for _row, reason in rejections})
+    problems = {reason.type for reason in rejections.values()}
+    remedies = sorted({ADVICE_BY_PROBLEM.get(problem, CORRECT_THE_FILE) for problem in problems})
     advice = " and ".join(remedies)
     if can_skip:
         advice += ", or use --skip-rejected"
-    if add and CORRECT_THE_FILE in remedies:  # Under a new key, the other rows would count again.
-        advice += f"; {IF_IMPORTED_BEFORE}"
-    if replace and CORRECT_THE_FILE in remedies:
-        advice += f"; {HOW_TO_CORRECT_EVENTS}"
+
+    notes = []
+    if CORRECT_THE_FILE in remedies:
+        if add:  # Under a new key, the other rows would count again.
+            notes = [IF_IMPORTED_BEFORE]
+        if replace:
+            notes = [ONE_ROW_PER_WINDOW, HOW_TO_CORRECT]
     warn_of_rejections(rejections)
-    fail(ExitStatus.REFUSED, f"{NOTHING_IMPORTED}; {advice}")
-
-
-def choose_remedy(reason: Reason) -> str:
-    if reason.type != Problem.WINDOW_EXPIRED:
-        return ADVICE_BY_PROBLEM.get(reason.type, CORRECT_THE_FILE)
-    # Raising --keep does not reopen a window that the nodes have already deleted. Only a node
-    # knows whether that has happened, and it names the option only if it has not.
-    return "raise the nodes' --keep" if "--keep" in reason else "remove the expired rows"
+    fail(ExitStatus.REFUSED, f"{NOTHING_IMPORTED}; {advice}", *notes)
 
 
 def fail_on_new_rejections(
-    rejections: list[Rejection], skippable: set[AnyRow], advice: str
+    rejections: list[Rejection], skippable: Container[AnyRow], advice: str
 ) -> None:
     """Exit if a node rejects any rows other than the skippable ones."""
     new_rejections = [(row, reason) for row, reason in rejections if row not in skippable]
@@ -57,19 +59,26 @@ def fail_on_new_rejections(
         fail(ExitStatus.MAY_HAVE_COUNTED, *map(describe_rejection, new_rejections), total, advice)
 
 
-def warn_of_rejections(rejections: list[Rejection], rerun: str = "run the same command") -> None:
+def warn_of_rejections(rejections: Rejections, rerun: str = "run the same command") -> None:
     """Print a line for each rejected row, or at a terminal for the first few, and their total.
 
     `rerun` says how to repeat the import, which may need more options once its counters exist.
     """
     if not rejections:
         return
-    shown = rejections[:MAX_SHOWN_AT_TERMINAL] if is_terminal(sys.stderr) else rejections
-    for rejection in shown:
-        warn(describe_rejection(rejection))
+    shown_count = warn_of_each(map(describe_rejection, rejections.items()))
     warn(f"rows rejected: {len(rejections):,}")
-    if len(shown) < len(rejections):
+    if shown_count < len(rejections):
         warn(f"to list them all, {rerun}, and append --dry-run 2> rejected.txt")
+
+
+def warn_of_each(messages: Iterable[str]) -> int:
+    """Print all of the messages, or at a terminal the first few. Return how many were printed."""
+    shown_count = 0
+    for message in islice(messages, MAX_SHOWN_AT_TERMINAL if is_terminal(sys.stderr) else None):
+        warn(message)
+        shown_count += 1
+    return shown_count
 
 
 def describe_rejection(rejection: Rejection) -> str:

@@ -12,35 +12,24 @@ Only the nodes know the calendar and the time zone, so this module asks them for
 """
 
 from collections import defaultdict
-from datetime import datetime
 from http import HTTPStatus
 
 from ...client import Counters
 from ...errors import Refused
 from ...names import has_windows, is_unique
 from ...problems import Problem
-from ...values import AnyRow, Rejection, Row
+from ...values import AnyRow, Row
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
-from .rejections import HOW_TO_CORRECT_EVENTS, describe_row, warn_of_rejections
+from .checking import Window, WindowFinder
+from .rejections import (
+    HOW_TO_CORRECT,
+    ONE_ROW_PER_WINDOW,
+    Rejections,
+    describe_row,
+    warn_of_rejections,
+)
 
 ZERO_DIGITS = str.maketrans("123456789", "000000000")
-
-Window = tuple[str, datetime]  # A counter's name, and the start of one of its windows.
-
-
-class WindowFinder:
-    """Finds the windows of rows, with one request for each distinct width and time."""
-
-    def __init__(self, counters: Counters) -> None:
-        self._counters = counters
-        self._starts: dict[tuple[str, object], datetime] = {}
-
-    def find(self, row: AnyRow) -> Window:
-        _base_name, _, suffix = row.name.partition("@")
-        if (suffix, row.at) not in self._starts:
-            [(start, _count)] = self._counters.windows(row.name, at=row.at)
-            self._starts[suffix, row.at] = start
-        return row.name, self._starts[suffix, row.at]
 
 
 def add_up_shared_windows(counters: Counters, rows: list[Row]) -> list[Row]:
@@ -65,7 +54,7 @@ def add_up_shared_windows(counters: Counters, rows: list[Row]) -> list[Row]:
 
 
 def fail_if_a_window_is_partly_rejected(
-    counters: Counters, accepted: list[Row], rejections: list[Rejection]
+    counters: Counters, accepted: list[Row], rejections: Rejections
 ) -> None:
     """Exit if a rejected row is in the same window as a row that would be set."""
     with show_progress("Comparing the rejected rows with the others"):
@@ -75,12 +64,13 @@ def fail_if_a_window_is_partly_rejected(
         fail(
             ExitStatus.REFUSED,
             f"the window of {describe_row(row)} would be set without its rejected rows",
-            f"{NOTHING_IMPORTED}; {HOW_TO_CORRECT_EVENTS}",
+            f"{NOTHING_IMPORTED}; {ONE_ROW_PER_WINDOW}",
+            HOW_TO_CORRECT,
         )
 
 
 def find_partly_rejected_window(
-    counters: Counters, accepted: list[Row], rejections: list[Rejection]
+    counters: Counters, accepted: list[Row], rejections: Rejections
 ) -> AnyRow | None:
     """Return the first rejected row that shares its window with an accepted row, or None."""
     suspects = list_suspects(accepted, rejections)
@@ -98,7 +88,7 @@ def find_partly_rejected_window(
     return None
 
 
-def list_suspects(accepted: list[Row], rejections: list[Rejection]) -> list[AnyRow]:
+def list_suspects(accepted: list[Row], rejections: Rejections) -> list[AnyRow]:
     """Return the rejected rows that may share a window with an accepted row, without any request.
 
     A row whose window has expired is left out, since no row of that window is accepted.
@@ -106,6 +96,6 @@ def list_suspects(accepted: list[Row], rejections: list[Rejection]) -> list[AnyR
     names = {row.name for row in accepted if has_windows(row.name) and not is_unique(row.name)}
     return [
         row
-        for row, reason in rejections
+        for row, reason in rejections.items()
         if row.name in names and reason.type != Problem.WINDOW_EXPIRED
     ]

@@ -196,6 +196,26 @@ def test_midnight_is_an_instant_in_a_file_of_events(run, load):
     assert run("get", "events@1d", "--at", day(3)).stdout == "2\n"
 
 
+@pytest.mark.parametrize(
+    "zone, is_refused", [("America/Phoenix", True), ("UTC", False), ("Asia/Tokyo", False)]
+)
+def test_one_time_of_day_does_not_move_the_other_rows(run, load, zone, is_refused):
+    sums = [f"a@1d,{day(ago)}T00:00:00Z,{ago}" for ago in (900, 4, 3)]
+    with run_node("--time-zone", zone) as url:
+        options = ["--skip-rejected", "--servers", url]
+        status, _, errors = load(*sums, f"b@1d,{day(2)}T15:00:00Z,1", options=options)
+        count = run("get", "a@1d", "--at", day(3), "--servers", url).stdout
+    assert (status, count) == ((1, "0\n") if is_refused else (0, "3\n"))
+    assert ("line 4: this row has a time of day" in errors) == is_refused
+
+
+def test_midnights_may_be_on_another_day_of_the_same_month(load):
+    month = f"{day(40):%Y-%m}"
+    lines = [f"a@1mo,{month}-{time}:00:00Z,1" for time in ("10T00", "11T00", "12T15")]
+    with run_node("--time-zone", "America/Phoenix") as url:
+        assert load(*lines, options=["--servers", url]).status == 0
+
+
 def test_file_that_is_cut_off_within_a_number_gets_a_warning(run, tmp_path):
     (tmp_path / "cut.csv").write_text("cut/a,1500\ncut/b,15")
     status, _, errors = run("import", tmp_path / "cut.csv")

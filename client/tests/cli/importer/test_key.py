@@ -27,8 +27,8 @@ def empty_node(run, monkeypatch, node_options):
         yield
 
 
-def stop_import(load, monkeypatch, stop, options=()):
-    """Import LINES, and call `stop` once the node has counted the second batch."""
+def stop_import(load, monkeypatch, stop, options=(), lines=LINES):
+    """Import the lines, and call `stop` once the node has counted the second batch."""
     write_rows = Counters.write_rows
 
     def write_and_stop(counters, rows, **options):
@@ -39,7 +39,7 @@ def stop_import(load, monkeypatch, stop, options=()):
 
     with monkeypatch.context() as patch:
         patch.setattr(Counters, "write_rows", write_and_stop)
-        return load(*LINES, options=options)
+        return load(*lines, options=options)
 
 
 def lose_response():
@@ -50,9 +50,9 @@ def lose_response():
     "options, advice",
     [
         (["--add"], "name the data, as in --key usage-2027-01-03"),
-        (["--add"], "run it again without --add, which prints its key"),
+        (["--add"], "repeat its command unchanged"),
         (add(""), "--add needs --key NAME"),
-        (["--key", "monday"], "--key goes only with --add"),
+        (["--key", "monday"], "--key needs --add"),
         (["--set", "--key-ttl", 60], "--set has no key"),
     ],
 )
@@ -80,7 +80,7 @@ def test_equal_rows_count_again_under_another_key(run, load):
 def test_other_rows_are_refused(run, load, other_lines, dry_run):
     load("a,5", "b,5", options=add())
     status, output, errors = load(*other_lines, options=[*add(), *dry_run])
-    assert (status, output, "which have counted" in errors) == (1, "", True)
+    assert (status, output, "an earlier import of other rows" in errors) == (1, "", True)
     assert run("ls").stdout == "a\t5\nb\t5\n"
 
 
@@ -141,7 +141,7 @@ def test_a_plain_import_never_advises_add_without_its_key(run, tmp_path):
     run("incr", "a")
     (tmp_path / "cut.csv").write_text("a,15")
     errors = run("import", tmp_path / "cut.csv").stderr
-    assert re.findall("--add.{6}", errors) == ["--add --key"]
+    assert set(re.findall("--add.{6}", errors)) == {"--add --key"}
 
 
 @pytest.mark.parametrize("options", [[], add()])
@@ -157,7 +157,41 @@ def test_a_replay_fails_if_its_counters_were_deleted(run, load, options):
     assert (run("get", "a@1d", "--last", 2).stdout, run("get", "b").stdout) == ("5\n", "7\n")
 
 
-def test_a_key_that_cannot_be_tied_safely_imports_nothing(run, load, monkeypatch):
+def test_a_rerun_finishes_although_a_counter_was_reset(run, load, monkeypatch):
+    stop_import(load, monkeypatch, lose_response, options=add())
+    run("reset", "shop/0007")
+    status, _, errors = load(*LINES, options=add())
+    assert (status, "shop/0007: reset or deleted" in errors) == (0, True)
+    assert run("sum").stdout == "2499\n"
+
+
+def test_a_rerun_adds_nothing_if_all_counters_were_deleted(run, load, monkeypatch):
+    stop_import(load, monkeypatch, lose_response, options=add())
+    run("delete", "--prefix", "shop/", "--yes")
+    assert (load(*LINES, options=add()).status, run("ls").stdout) == (1, "")
+
+
+def test_a_rerun_fails_if_traffic_has_recreated_one_of_the_deleted_counters(run, load, monkeypatch):
+    stop_import(load, monkeypatch, lose_response, options=add())
+    run("delete", "--prefix", "shop/", "--yes")
+    run("incr", "shop/0007")
+    status, output, errors = load(*LINES, options=add())
+    assert (status, output) == (75, "rows imported: 500\nrows added by an earlier run: 2,000\n")
+    assert "1,999 of 2,000" in errors and "delete all of the file's counters" in errors
+
+    run("delete", "--prefix", "shop/", "--yes")
+    assert load(*LINES, options=add("again")).status == 0
+    assert run("sum").stdout == "2500\n"
+
+
+def test_a_rerun_names_a_deleted_counter_that_its_next_batch_recreates(run, load, monkeypatch):
+    lines = [*LINES[:1999], f"shop/x@1d,{day(2)},1", f"shop/x@1d,{day(1)},1"]
+    stop_import(load, monkeypatch, lose_response, options=add(), lines=lines)
+    run("delete", "shop/x@1d")
+    assert "shop/x@1d: reset or deleted" in load(*lines, options=add()).stderr
+
+
+def test_a_key_that_cannot_be_bound_safely_imports_nothing(run, load, monkeypatch):
     def time_out(*_arguments):
         raise NotSafeYet("the node has not saved its data file")
 

@@ -8,13 +8,15 @@ from unittest.mock import Mock
 import pytest
 from counter_client import Row
 from counter_client.cli.importer.cells import parse_count
-from counter_client.cli.importer.reading import read_rows
+from counter_client.cli.importer.layout import BadFile
+from counter_client.cli.importer.reading import read_lines, read_table
 
 ROWS = [Row("home@1d", "2026-12-03", 1200), Row("café@1d", "2026-12-04", 35)]
 
 
 def read(text):
-    return read_rows(io.StringIO(text, newline=None))
+    file = io.StringIO(text, newline=None) if isinstance(text, str) else text
+    return read_table(read_lines(file)).take_rows()
 
 
 def table(header="name,start,count", line="{name},{start},{count}"):
@@ -23,19 +25,11 @@ def table(header="name,start,count", line="{name},{start},{count}"):
     return "".join(f"{each}\n" for each in [header, *lines] if each)
 
 
-@pytest.fixture
-def refuse(capsys):
-    """A function that returns the error for a file, which must be refused."""
-
-    def refuse(text):
-        with pytest.raises(SystemExit) as caught:
-            read(text) if isinstance(text, str) else read_rows(text)
-        assert caught.value.code == 1
-        problem, outcome = capsys.readouterr().err.splitlines()
-        assert outcome == "counter: nothing was imported"
-        return problem.removeprefix("counter: ")
-
-    return refuse
+def refuse(text):
+    """Return the error for a file, which must be refused."""
+    with pytest.raises(BadFile) as caught:
+        read(text)
+    return str(caught.value)
 
 
 FORMS = {
@@ -84,7 +78,14 @@ def test_each_separator_is_found(header, separator):
     "line, name",
     [
         ("a;b|c,5", "a;b|c"),
-        ("a;1,5", "a;1"),
+        ('"a;1",5', "a;1"),
+        ("name,count\na;1,5", "a;1"),
+        ("api|200,5", "api|200"),
+        ('name,count,note\n"a ",5,"b\nc"', "a "),
+        ('"\'=a ""b"" ",5', '=a "b" '),
+        ('name,address,count\na,"12 Main St\nSpringfield, IL",5', "a"),
+        ('name,address,count\na,"12 Main St, Apt 4\nSpringfield, IL",5', "a"),
+        ('name,count,note\na,5,"Hello,\nAnn, Bob"', "a"),
         ("name;count;x,5", "name;count;x"),
         ("sep=,5", "sep="),
         ("a,b;5", "a,b"),
@@ -163,7 +164,21 @@ def test_another_time_of_day_makes_midnights_instants(time):
         ("name,start,count\nTotal,,3\nb,,2\na,,1", 2, "is a total"),
         ('name,start,count\na,,1\nb,,2\n"Grand Total",,3', 4, "is a total"),
         ("name,count\na,1\nb,2\nAll,3", 4, "is a total"),
-        ("a,1\nTotal,1", 2, "is a total"),
+        ("a,1\nb,2\nSum:,3", 3, "is a total"),
+        ("a,1\nb,2\nSubtotal,3", 3, "is a total"),
+        ("a,1\nb,2\nSub-total east,3\nc,9", 3, "is a total"),
+        ("east,1\neast,2\neast Total,3\nwest,4", 3, "is a total"),
+        ("east,1\neast Total,1\nwest,4\nwest Total,4\nGrand Total,5", 5, "is a total"),
+        ("name\tcount\nNULL\t12\neast\t3\nwest\t9", 2, "is a total"),
+        ("east\t3\nwest\t9\n\\N\t12", 3, "is a total"),
+        ("name,start,count\neast,,3\nwest,,9\nNULL,,12", 4, "is a total"),
+        ("hours/bob;7,50", 1, "add a header that shows which: name,count or name;count"),
+        ("orders;1\u00a0200,00\nrefunds;-15,5", 1, "may be separated by commas or by ';'"),
+        ("orders;1'200,5", 1, "may be separated by commas or by ';'"),
+        ('name|count|note\norders |5|see "Q4"', 2, "'orders ' ends in a space"),
+        ('name,count,note\norders ,5,"all orders "', 2, "'orders ' ends in a space"),
+        ('name|note|count\na|"Title|1\nb|Vinyl 12"|2', 3, "a quote on an earlier line"),
+        ('note|name|count\n"Title|a|1\nVinyl 12"|b|2', 3, "a quote on an earlier line"),
         ("a,1\nb,2\nTotal,3\nc,4\nd,5\nTotal,9", 3, "is a total"),
         ("orders;1200,00\nusers;35,00", 1, "may be separated by commas or by ';'"),
         ("orders|1,200", 1, "may be separated by commas or by '|'"),
@@ -174,14 +189,31 @@ def test_another_time_of_day_makes_midnights_instants(time):
         ('a,1\n"b,2', 2, "unexpected end of data"),
     ],
 )
-def test_what_is_unclear_is_refused_with_its_line_and_cause(refuse, text, line, cause):
+def test_what_is_unclear_is_refused_with_its_line_and_cause(text, line, cause):
     problem = refuse(f"{text}\n")
     assert problem.startswith(f"line {line}: ") and cause in problem
 
 
-@pytest.mark.parametrize("text", ["a,1\nb,2\nTotal,4\n", "a,1\nTotal,1\nb,2\n"])
-def test_any_other_total_is_a_counter(text):
-    assert len(read(text)) == 3
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["a,1", "b,2", "Total,4"],
+        ["a,1", "Total,1", "b,2"],
+        ["a,1", "Total,1"],
+        ["all,0", "errors,0", "ok,0"],
+        ["all:errors,1", "all:other,1", "all:requests,2"],
+        ["About,1", "Account,2", "All products,3"],
+        ["a,1", "b,2", "sum of parts,3"],
+        ["chrome,1", "firefox,1", "null,2"],
+    ],
+)
+def test_any_other_label_is_a_counter(lines):
+    assert len(read("\n".join(lines))) == len(lines)
+
+
+@pytest.mark.parametrize("label", ["NULL", "subtotal", "orders total", '"Total"'])
+def test_an_export_has_no_totals(label):
+    assert len(read(f"name,start,count\nA,,1\nB,,2\n{label},,3\n")) == 3
 
 
 @pytest.mark.parametrize(
@@ -194,21 +226,21 @@ def test_any_other_total_is_a_counter(text):
     ],
     ids=["line", "row", "rows", "empty rows"],
 )
-def test_endless_input_is_refused(refuse, monkeypatch, first, rest, cause):
+def test_endless_input_is_refused(monkeypatch, first, rest, cause):
     monkeypatch.setattr("counter_client.cli.importer.reading.MAX_LINES", 100_000)
     pieces = itertools.chain([first], itertools.repeat(rest))
     assert cause in refuse(SimpleNamespace(readline=lambda _limit: next(pieces)))
 
 
 @pytest.mark.parametrize("template", ["{},1", "a,{}", "a,{},1", "{}", "{},1\nname,count"])
-def test_an_error_quotes_a_short_escaped_excerpt(refuse, template):
+def test_an_error_quotes_a_short_escaped_excerpt(template):
     problem = refuse(template.format("\x1b[2J" * 20_000) + "\n")
     assert problem.isprintable() and len(problem) < 500
 
 
 def test_a_file_that_exhausts_the_memory_gets_a_short_refusal(load, monkeypatch):
     monkeypatch.setattr(
-        "counter_client.cli.importer.reading.to_rows", Mock(side_effect=MemoryError)
+        "counter_client.cli.importer.reading.Table.take_rows", Mock(side_effect=MemoryError)
     )
     status, _, errors = load("a,1")
     assert (status, "does not fit in this machine's memory" in errors) == (1, True)

@@ -25,7 +25,7 @@ def test_a_corrected_file_of_events_wipes_no_counts(run, load, options):
     status, _, errors = load(*lines, options=options)
     assert (status, "--skip-rejected" in errors) == (1, False)
     assert "rows rejected: 46" in errors
-    assert "add a file of only the differences" in errors
+    assert "counter diff IMPORTED.csv CORRECTED.csv" in errors
     assert run("get", "sales@1d", "--last", 7).stdout == "480\n"
 
     load(lines[4].replace(",11", ",1"), options=add())
@@ -82,7 +82,7 @@ def test_set_offers_to_skip_rows_that_cannot_share_a_window(load, rejected):
 @pytest.mark.parametrize(
     "line, advice",
     [
-        ("a@1d,2001-01-01,1", "raise the nodes' --keep"),
+        ("a@1d,2001-01-01,1", "remove the expired rows, or do what their lines above advise"),
         ("b,1", "raise the nodes' --max-counters"),
         ("a/../b,1", "correct the file"),
     ],
@@ -107,7 +107,7 @@ def test_the_advice_for_a_file_that_was_cut_off_keeps_earlier_counts(run, load, 
     run("incr", "a", 7)
     (tmp_path / "cut.csv").write_text("a,15")
     errors = run("import", *add(), tmp_path / "cut.csv").stderr
-    assert ("only the missing amounts" in errors, "--set" in errors) == (True, False)
+    assert ("counter diff" in errors, "--set" in errors) == (True, False)
     load("a,1485", options=add("the-rest"))
     assert run("get", "a").stdout == "1507\n"
 
@@ -158,9 +158,13 @@ def test_rows_that_set_has_skipped_are_not_to_be_added(run, load):
 def test_the_advice_for_a_corrected_file_keeps_counts_from_other_sources(run, load):
     run("incr", "a", 1000)
     load("a,10", options=add())
-    assert "add a file of only the differences" in load("a,11").stderr
+    assert "counter diff IMPORTED.csv CORRECTED.csv" in load("a,11").stderr
     load("a,1", options=add("correction"))
     assert run("get", "a").stdout == "1011\n"
+
+
+def test_keep_is_advised_for_windows_that_it_can_reopen(load):
+    assert "--keep" in load("a@1d,2001-01-01,1").stderr
 
 
 def test_keep_is_not_advised_for_windows_that_are_already_deleted(load, scripted_node):
@@ -171,7 +175,7 @@ def test_keep_is_not_advised_for_windows_that_are_already_deleted(load, scripted
         response(200, {"counts": {}, "rejected": [rejection]}),
     )
     errors = load("a@1d,2026-12-01,1", options=["--set", "--servers", node]).stderr
-    assert errors.endswith("nothing was imported; remove the expired rows\n")
+    assert ("remove the expired rows" in errors, "--keep" in errors) == (True, False)
 
 
 def test_a_rejected_row_cannot_drive_the_terminal_or_forge_a_line(load):

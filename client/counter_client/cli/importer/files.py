@@ -1,0 +1,30 @@
+"""Reads a file for `import` or `diff`, with a progress bar, warnings and errors."""
+
+from typing import TextIO
+
+import click
+
+from ..output import ExitStatus, fail, read_with_progress, warn
+from .cells import quote_cell
+from .layout import BadFile
+from .reading import Table, read_lines, read_table
+
+CSV_FILE = click.File(encoding="utf-8-sig")
+
+
+def read_file(file: TextIO, *notes: str, label: str = "") -> Table:
+    """Return the contents of a file. If it is unclear, exit with the cause and the `notes`.
+
+    Each message about the file begins with the `label`.
+    """
+    try:
+        with read_with_progress(read_lines(file), file, "Reading") as lines:
+            table = read_table(lines)
+    except BadFile as error:
+        fail(ExitStatus.REFUSED, f"{label}{error}", *notes)
+
+    # The last count may have been cut from 1500 to 15. But some programs end a whole file so too.
+    if table.unfinished_line:
+        line = quote_cell(table.unfinished_line)
+        warn(f"{label}the last line has no line break; check that it is not cut off: {line}")
+    return table
