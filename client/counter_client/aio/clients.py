@@ -20,6 +20,7 @@ from ..client import Counters
 from ..errors import Unreachable
 from ..meter import Meter
 from ..process import ProcessLocal
+from ..redaction import hides_token
 from .offload import Dispatcher, Workload, async_iterator, async_read, async_write
 
 WATCH_INTERVAL_S = 0.5
@@ -42,6 +43,7 @@ class AsyncCounters:
         blocking: The `Counters` that does the work, which synchronous code may use too.
     """
 
+    @hides_token
     def __init__(
         self,
         servers: str | Iterable[str] | None = None,
