@@ -5,6 +5,7 @@ failover.py   Tries one node after another until the request succeeds.
 node.py       Makes one attempt at one node, and tracks the node's health.
 results.py    Turns the response into a return value or an exception.
 messages.py   Requests and responses.
+clock.py      Estimates the cluster's time.
 settings.py   Server URLs, the API token and TLS certificates.
 discovery.py  Checks that the listed nodes form one cluster.
 spool.py      Holds a large download until it is complete.
