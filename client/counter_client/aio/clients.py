@@ -90,7 +90,6 @@ class AsyncCounters:
     ping = async_read(Counters.ping)
     now = async_read(Counters.now)
     today = async_read(Counters.today)
-    node_for = async_read(Counters.node_for)
     peers = async_read(Counters.peers, Workload.SLOW_READ)
     may_read = async_read(Counters.may_read)
     forget = async_write(Counters.forget)

@@ -266,7 +266,7 @@ def test_a_host_in_the_log_cannot_control_the_terminal(load):
 
 
 def test_a_closed_pipe_does_not_cancel_the_import(run, counters):
-    command = [sys.executable, "-m", "counter_client", "--servers", counters.node_for()]
+    command = [sys.executable, "-m", "counter_client", "--servers", counters.servers[0]]
     reader, writer = os.pipe()
     os.close(reader)
     with open(writer, "w") as pipe:
