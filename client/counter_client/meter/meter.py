@@ -34,6 +34,7 @@ from ..values import Bounded, Time, WriteOptions
 from . import bulk, naming, spellings
 from .events import (
     Event,
+    EventsRefused,
     Recorded,
     RefusedEvent,
     build_batch,
@@ -125,8 +126,9 @@ class Meter:
         self._schema = naming.Schema(name, list(dimensions), period)
         self._max_age = max_age
         self._write_options = WriteOptions(acks=acks, durable=durable)
-        # The iterators that failed calls of record_many() have used up. Unlike a generator, one
-        # such as map() cannot tell whether it is exhausted or has always been empty.
+        # The iterators that failed calls of record_many() have used up. A retry with one of them
+        # would send nothing and succeed. Unlike a generator, an iterator such as map() cannot tell
+        # whether it is exhausted or has always been empty.
         self._failed_iterators: deque[object] = deque(maxlen=MAX_FAILED_ITERATORS)
 
     def record(
@@ -200,15 +202,19 @@ class Meter:
             EventsRefused: Some events are invalid or were refused, and the error lists them. All
                 others have been recorded. If the recorded ones are not yet replicated or saved,
                 the call raises `MayHaveCounted` instead.
-            ValueError: `events` is an exhausted generator, or an iterator that a failed call has
-                used up.
+            ValueError: `events` is an exhausted generator, or an iterator that is empty because
+                a call that has to be repeated has used it up.
         """
         event_list = to_list("events", events)
-        if not event_list and isinstance(events, Iterator) and events in self._failed_iterators:
-            raise ValueError(USED_UP.format(argument="events"))
+        if isinstance(events, Iterator) and events in self._failed_iterators:
+            if not event_list:
+                raise ValueError(USED_UP.format(argument="events"))
+            self._failed_iterators.remove(events)  # It has been refilled, like a database's cursor.
 
         try:
             return self._record_list(event_list)
+        except EventsRefused:
+            raise  # Each event has been recorded or is in the error, so no retry is due.
         except CounterError:
             if isinstance(events, Iterator):
                 self._failed_iterators.append(events)

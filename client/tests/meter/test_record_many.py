@@ -1,8 +1,10 @@
 """`Meter.record_many`, against a real node and against scripted failures."""
 
 import asyncio
+import contextlib
 import json
 import pickle
+import sqlite3
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 
@@ -204,8 +206,38 @@ def test_a_retry_with_a_used_up_iterator_is_refused(connect, one_round, make_ite
     events = make_iterator(new_events(3))
     with pytest.raises(Unreachable):
         meter.record_many(events)
-    with pytest.raises(ValueError, match="`events` has been used up; pass a list"):
-        meter.record_many(events)
+    for _retry in range(2):
+        with pytest.raises(ValueError, match="`events` has been used up; pass a list"):
+            meter.record_many(events)
+
+
+@pytest.fixture
+def poll():
+    """A function that selects an event for each of some customers, always with the same cursor."""
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        cursor = database.cursor()
+        cursor.row_factory = lambda _cursor, row: Event("e1", row[0], 1, time=NOW)
+        query = "SELECT value FROM json_each(?)"
+        yield lambda *customers: cursor.execute(query, [json.dumps(customers)])
+
+
+def test_a_reused_cursor_may_be_empty_after_a_refused_event(meter, poll):
+    with pytest.raises(EventsRefused):
+        meter.record_many(poll(""))
+    assert meter.record_many(poll()) == []
+
+
+def test_a_reused_cursor_may_be_empty_once_a_failed_call_has_been_repeated(
+    scripted_node, connect, one_round, poll
+):
+    counts = {"meters/acme/calls@1mo": 1, "credit/acme/balance": 0}
+    counted = response(200, {"events": [{"status": 200, "counts": counts, "replayed": False}]})
+    meter = Meter(connect(scripted_node(response(503), response(503), counted)), "calls")
+    for _attempt in range(2):
+        with pytest.raises(Unreachable):
+            meter.record_many(poll("acme"))
+    assert meter.record_many(poll("acme")) == [Recorded(1, 0, [])]
+    assert meter.record_many(poll()) == []
 
 
 def test_a_result_says_that_an_erased_event_was_not_recorded_again(meter, customer):
