@@ -1,13 +1,19 @@
 """The client's exceptions."""
 
 import pickle
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 from counter_client import (
+    CounterError,
     Refused,
+    is_over_limit,
 )
 from counter_client.problems import Problem
 from scripted_node import (
+    CUT,
     response,
 )
 
@@ -43,3 +49,25 @@ def test_retry_after_may_be_weeks(scripted_node, connect):
     with pytest.raises(Refused) as caught:
         connect(node).increment("x@1mo", max=1)
     assert caught.value.retry_after == 2_592_000
+
+
+OVER_LIMIT = response(409, {"type": "/problems/out-of-bounds"})
+
+
+@pytest.mark.parametrize(
+    "actions, expected",
+    [([OVER_LIMIT], True), ([CUT, OVER_LIMIT], True), ([CUT, response(400)], False)],
+    ids=["at once", "after a lost response", "another refusal"],
+)
+def test_a_write_over_its_limit_is_recognized(scripted_node, connect, actions, expected):
+    with pytest.raises(CounterError) as caught:
+        connect(scripted_node(*actions)).increment("x", max=1)
+    assert is_over_limit(caught.value) is expected
+
+
+def test_is_over_limit_does_not_need_the_limits_package():
+    program = (
+        "import sys; sys.modules['limits'] = None; import counter_client.limits;"
+        "assert counter_client.limits.is_over_limit is counter_client.is_over_limit"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[1])

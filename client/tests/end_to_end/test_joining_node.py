@@ -58,7 +58,7 @@ def test_read_fails_if_no_node_is_ready(joining_node, connect, one_round):
 
 
 def test_rate_limit_is_not_read_from_a_joining_node(joining_node, ready_node, connect):
-    from counter_client.limits import CounterStorage  # needs `limits`, which is optional
+    from counter_client.limits.storage import CounterStorage  # needs the optional `limits`
 
     storage = CounterStorage("counter://")
     storage.counters = connect(ready_node)
