@@ -179,3 +179,18 @@ def test_counts_yields_every_group_once(counters):
     for first in range(0, 2500, 500):
         counters.increment_many({f"groups/{n:04}/x": n + 1 for n in range(first, first + 500)})
     assert [count for _, count in counters.counts("groups/", by=2)] == list(range(1, 2501))
+
+
+def test_ago_leaves_out_the_latest_windows(counters):
+    today = counters.today()
+    for days, members in enumerate([["ann"], ["bob", "cy"], ["cy", "dee"]]):
+        amounts = {"complete/a@1d": 10**days, "complete-users@1d:unique": members}
+        counters.increment_many(amounts, at=today - timedelta(days))
+
+    period = {"last": 2, "ago": 1}
+    assert counters.count("complete/a@1d", **period) == 110
+    assert counters.count("complete-users@1d:unique", **period) == 3
+    assert [count for _start, count in counters.windows("complete/a@1d", **period)] == [100, 10]
+    assert dict(counters.counts("complete/", **period)) == {"complete/a@1d": 110}
+    with pytest.raises(Refused, match="`ago` requires a number"):
+        counters.windows("complete/a@1d", ago=1)

@@ -122,6 +122,7 @@ class Transport:
         *,
         at: Time | None = None,
         last: int | Literal["all"] | None = None,
+        ago: int | None = None,
         start: Time | None = None,
         end: Time | None = None,
         fresh: bool | Literal["active"] = False,
@@ -135,7 +136,7 @@ class Transport:
         if must_be_complete:
             deadline = self._require_one_cluster(deadline)
 
-        request.query.update({"at": at, "last": last, "from": start, "to": end})
+        request.query.update({"at": at, "last": last, "ago": ago, "from": start, "to": end})
         if fresh or after:
             peer_wait = self.failover.choose_peer_wait(request, deadline)
             request.query.update(fresh=fresh, after=after or None, timeout=peer_wait)

@@ -10,11 +10,14 @@ yields each one's total in turn, and the handler keeps only what it needs, such 
 """
 
 import heapq
+import re
+from dataclasses import replace
 from itertools import islice
 from operator import itemgetter
 
 from counter.api import readiness
 from counter.api.accuracy import describe_accuracy
+from counter.api.params import Query
 from counter.api.reads import COUNT_PARAMETERS, list_windows
 from counter.api.reports import export, named_counts, reading
 from counter.api.reports.report import Report, begin_report
@@ -34,6 +37,9 @@ MAX_LIMIT = 1000
 # page could outlast the caller's timeout, so beyond MAX_LIMIT it grows only for a limited time.
 MAX_GROUP_LIMIT = 100_000
 LARGE_PAGE_S = 0.5
+
+# With ?ago, a page's `next` is a name and the time of the first page: views/b@1d@@1800000000.
+TIMED_CURSOR = re.compile("(?P<name>.+)@@(?P<time>[0-9]{1,10})")
 
 
 def list_counts(node: Node, request: Request) -> Response:
@@ -71,22 +77,37 @@ def sum_counts(node: Node, request: Request) -> Response:
 
 def _list_by_name(node: Node, request: Request) -> Response:
     """Return one page of a listing. The client passes its `next` as ?start to get the next page."""
-    has_groups = "by" in request.query
-    limit = _parse_limit(request, MAX_GROUP_LIMIT if has_groups else MAX_LIMIT)
-    start = request.query.get("start", "")
-    if "@" in start and not has_groups:
-        start = parse_name(start).counter  # Counters are sorted by their canonical names.
+    limit = _parse_limit(request, MAX_GROUP_LIMIT if "by" in request.query else MAX_LIMIT)
+    start, began_at = _parse_start(request.query)
+    report = begin_report(node, request)
+
+    # Each page is a request of its own. After midnight, last=1&ago=1 would be another day, and the
+    # listing would mix the counts of two days. So all pages count back from the time of the first.
+    cursor_suffix = ""
+    if (period := report.criteria.period) and period.ago:
+        period = replace(period, as_of=began_at or int(report.now))
+        report = replace(report, criteria=replace(report.criteria, period=period))
+        cursor_suffix = f"@@{period.as_of}"
 
     # Read one counter more than the page has. If it exists, its name is where the next page starts.
-    report = begin_report(node, request)
     totals = iter(reading.read_listing(report, start, limit + 1))
     page = dict(islice(totals, min(limit, MAX_LIMIT)))
     ends_at = node.clock.monotonic() + LARGE_PAGE_S
     for name, total in totals:
         if len(page) == limit or node.clock.monotonic() > ends_at:
-            return _page_response(page, report, next_name=name)
+            return _page_response(page, report, next_name=name + cursor_suffix)
         page[name] = total
     return _page_response(page, report, next_name=None)
+
+
+def _parse_start(query: Query) -> tuple[str, int | None]:
+    """Return the name in ?start, and the Unix time of the first page if ?start includes that."""
+    start, began_at = query.get("start", ""), None
+    if "ago" in query and (match := TIMED_CURSOR.fullmatch(start)):
+        start, began_at = match["name"], int(match["time"])
+    if "@" in start and "by" not in query:
+        start = parse_name(start).counter  # Counters are sorted by their canonical names.
+    return start, began_at
 
 
 def _parse_limit(request: Request, maximum: int) -> int:
