@@ -104,6 +104,7 @@ class History:
         )
         with database.connect(str(path)) as db:
             database.create(db, meta)
+            database.switch_to_large_pages(db)  # A node does this before its file grows.
             database.save(db, meta, Delta(vector, rows, {}), dropped=[])
 
     def _list_counters(self) -> Iterator[tuple[str, range, int]]:
