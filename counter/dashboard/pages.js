@@ -3,8 +3,9 @@
 import {ApiError, DEFAULT_NAME, NOT_FOUND} from "dashboard/api.js";
 import {createPage, createTile, formatTitle, hasList} from "dashboard/cards.js";
 import {create, styled, withKey} from "dashboard/dom.js";
+import {loadGroups} from "dashboard/filter.js";
 import {formatName} from "dashboard/format.js";
-import {Group, loadGroups, loadSites, loadSplits} from "dashboard/groups.js";
+import {Group, loadSites, loadSplits} from "dashboard/groups.js";
 import {Period} from "dashboard/periods.js";
 import {detectMixedMeters, loadReport} from "dashboard/report.js";
 import {createLink, createPageLink} from "dashboard/view.js";

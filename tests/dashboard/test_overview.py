@@ -1,6 +1,7 @@
 """The dashboard's first page, with a tile for each first segment."""
 
 from datetime import date, timedelta
+from urllib.parse import quote
 
 import pytest
 
@@ -193,6 +194,39 @@ def test_filter_finds_a_name_as_its_tile_lists_it(page, node):
     assert page.read_totals() == {"tokens/acme*": "1"}
     page.open(node, "filter=bolt")
     assert page.read_totals() == {"bolts": "4"}
+
+
+@pytest.mark.parametrize(
+    "name, typed",
+    [
+        ("caf%C3%A9", "café"),
+        ("views/caf%C3%A9/menu@1d", "café/m"),
+        ("views/site:docs/caf%C3%A9%20noir@1d", "*/site:docs/café n*@1d"),
+        ("search/rock%20%26%20roll%21", "rock & roll!"),
+        ("search/a%2Cb%20(c)", "a,b (c)"),
+        ("campaigns/50%25 für alle@1d", "50% für"),
+        ("campaigns/50%25@1d", "50%"),
+        ("tokens/acme/openai%2Fgpt-4o@1mo", "acme/openai/gpt"),
+        ("tokens/ann%40eu%2Fwest/large@1mo", "tokens/ann@eu/west/large"),
+        ("views/caf%C3%A9@1d", "caf%C3%A9"),
+    ],
+)
+def test_filter_finds_an_escaped_name_as_it_is_shown(page, node, name, typed):
+    node.post("/increments", json={name: 7, "views/cafeteria@1d": 1})
+    page.open(node, f"filter={quote(typed)}")
+    assert page.read_all(".total") == ["7"]
+
+
+def test_filter_finds_both_of_two_names_that_look_the_same(page, node):
+    node.post("/increments", json={"café": 1, "caf%C3%A9": 2})
+    page.open(node, "filter=café")
+    assert page.read_all(".total") == ["2", "1"]
+
+
+@pytest.mark.parametrize("typed", ["é" * 100, "a/" * 100], ids=["long if escaped", "many slashes"])
+def test_filter_says_that_no_spelling_of_a_long_name_exists(page, node, typed):
+    page.open(node, f"filter={typed}")
+    assert page.read(".message") == f"No name starts with “{typed}”."
 
 
 def test_names_that_begin_with_a_slash_have_a_title(page, node):

@@ -17,6 +17,7 @@ count kiosk shop/@1d
 count beacon
 read  tenant tokens/acme/
 write newcomer new/
+read  barista caf%C3%A9/
 """
 
 
@@ -71,6 +72,13 @@ def test_filter_outside_the_prefix_is_explained_without_signing_out(page, node):
     page.wait_for(".message", "may not read")
     page.click("#cluster")
     wait_until(lambda: page.read_totals() == {"shop": "3"})
+
+
+def test_filter_finds_an_escaped_prefix_as_it_is_shown(page, node):
+    sign_in(page, node, "barista", "filter=café/")
+    page.wait_for(".message", "No name starts with")
+    node.post("/increments", json={"caf%C3%A9/cups": 7})
+    wait_until(lambda: page.read_all(".total") == ["7"])
 
 
 def test_link_outside_the_prefix_is_not_shown_as_zero(page, node):
