@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from counter.api import writes
+from counter import dashboard
+from counter.api import readiness, writes
 from tests.helpers import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.heavy
@@ -22,6 +23,10 @@ def confirm_set(page, value):
 def confirm_delete(page):
     page.click(".delete")
     page.click(".confirm")
+
+
+def wait_until_late(began_at):
+    wait_until(lambda: time.monotonic() > began_at + writes.ABANDONED_AFTER_S)
 
 
 class Stall:
@@ -44,7 +49,7 @@ class Stall:
             self.has_ended = True
 
     def resume_late(self):
-        wait_until(lambda: time.monotonic() > self.began_at + writes.ABANDONED_AFTER_S)
+        wait_until_late(self.began_at)
         self._may_resume.set()
         wait_until(lambda: self.has_ended)
 
@@ -82,3 +87,47 @@ def test_edit_is_not_sent_to_a_node_that_has_already_stalled(page, node):
         page.click(".cancel")
         assert page.read("dialog .error") == "The node did not respond."
     assert node.count("stock?fresh=true") == 0
+
+
+def test_edit_is_dated_from_the_click(page, node, monkeypatch):
+    """A stall delays GET /time, so the time in its response would make the edit look recent."""
+    dates, commit = [], writes.commit
+
+    def note_date(app, request, write, concern):
+        dates.append(write.idempotency_key.sent_at)
+        return commit(app, request, write, concern)
+
+    monkeypatch.setattr(writes, "commit", note_date)
+    page.open(node, "counter=stock")
+    with page.hold_requests("*/time"):
+        confirm_set(page, 100)
+        after_click = time.time()
+        wait_until_late(time.monotonic())
+    page.wait_for_total(100)  # The user is still waiting, so the late edit counts.
+    assert dates[0] <= after_click
+
+
+def test_edit_is_given_up_when_the_user_reloads(page, node, monkeypatch):
+    """The old page runs until the new one arrives, so it could still send its edit and wait."""
+    page.open(node, "counter=stock")
+    is_reloading, has_written = threading.Event(), threading.Event()
+    render, commit = dashboard.render, writes.commit
+
+    def commit_and_tell(*arguments):
+        try:
+            return commit(*arguments)
+        finally:
+            has_written.set()
+
+    def render_last():
+        is_reloading.set()
+        has_written.wait(writes.ABANDONED_AFTER_S)
+        return render()
+
+    monkeypatch.setattr(readiness, "require_clock", lambda _node: is_reloading.wait(DEADLINE_S))
+    monkeypatch.setattr(writes, "commit", commit_and_tell)
+    monkeypatch.setattr(dashboard, "render", render_last)
+    confirm_set(page, 100)
+    wait_until_late(time.monotonic())
+    page.browser.refresh()
+    assert node.count("stock") == 0
