@@ -129,8 +129,19 @@ def test_counter_is_deleted_after_a_confirmation(page, site):
     page.click(".delete")
     page.click(".confirm")
     page.wait_for_rows("blog/b 20", "blog/a 2")
-    assert page.read("#notice") == "Deleted views/home."
+    assert page.read("#notice") == "Deleted views/home@1d."
     assert page.read_all("dialog") == []
+
+
+@pytest.mark.parametrize("name", ["orders", "orders@1d"])
+def test_dialogs_show_the_whole_name(page, node, name):
+    node.post("/increments", json={"orders": 1, "orders@1d": 2})
+    page.open(node, f"counter={name}")
+    page.click(".delete")
+    assert page.read("dialog h2") == f"Delete {name}?"
+    page.click(".cancel")
+    page.click(".set")
+    assert page.read("dialog h2") == f"Set {name}"
 
 
 def test_deletion_returns_to_the_list_that_led_to_the_counter(page, site, axe):
@@ -140,7 +151,7 @@ def test_deletion_returns_to_the_list_that_led_to_the_counter(page, site, axe):
     page.click(".confirm")
     page.wait_for_total(20)
     assert page.read_rows() == ["blog/b 20"]
-    assert page.focused.text == "Deleted views/home."
+    assert page.focused.text == "Deleted views/home@1d."
     page.check_layouts(axe)
 
     page.choose_period("Today")
