@@ -11,13 +11,12 @@ x-node: &node
     COUNTER_HOST: "::"
     COUNTER_DATA: /data/counter.db
     COUNTER_SECRET_FILE: /run/secrets/counter
+    # Ports on 127.0.0.1 need tokens too: before Docker 28, other machines can reach them.
+    COUNTER_TOKEN_FILE: /run/secrets/tokens
     COUNTER_PEERS: node1:8080,node2:8080,node3:8080
-    # These nodes have no tokens, because their ports are published only on 127.0.0.1. Before you
-    # publish them to other machines, add compose.tls.yaml, which requires tokens.
-    COUNTER_INSECURE: "true"
-  # The mounted secret keeps its owner and mode from the host.
+  # The mounted files keep their owner and mode from the host.
   user: ${OWNER:-1000}:65532
-  secrets: [counter]
+  secrets: [counter, tokens]
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -47,3 +46,5 @@ volumes:
 secrets:
   counter:
     file: ./secret
+  tokens:
+    file: ./tokens
