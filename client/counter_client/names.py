@@ -73,7 +73,7 @@ def has_windows(name: str) -> bool:
 
 def is_unique(name: str) -> bool:
     """Return True for the name of a unique counter, such as "users@1d:unique"."""
-    return name.endswith(UNIQUE_SUFFIX)
+    return name.endswith(UNIQUE_SUFFIX) and has_windows(name)  # "users:unique" is a plain counter.
 
 
 def common_prefix(names: Collection[str]) -> str:

@@ -64,7 +64,7 @@ def read_active_users(counters: Counters, schema: Schema, at: Time) -> dict[str,
     own_width = schema.period + UNIQUE_SUFFIX
     counts = selection.read(window=own_width, **_period_options(schema.period, at))
     _require_readable(counters, "users/")
-    widths = {width: name for width, name in selection.list_widths().items() if is_unique(width)}
+    widths = {width: name for width, name in selection.list_widths().items() if is_unique(name)}
     if widths.keys() - {own_width}:
         counts = selection.read_across_widths(widths, _width_to_read(schema.period, at), at)
     spellings.require_one_spelling_each(counts)

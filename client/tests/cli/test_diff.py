@@ -85,6 +85,7 @@ def test_one_time_of_day_does_not_move_the_other_rows(diff):
 def test_unique_counters_are_left_out(diff):
     result = diff([f"{HEADER},exact", "a,,1,true", "u@1d:unique,2026-12-03,9,true"], ["a,2"])
     assert (rows_of(result), "such as u@1d:unique" in result.stderr) == (["a,,1"], True)
+    assert rows_of(diff([HEADER], ["plain:unique,1"])) == ["plain:unique,,1"]
 
 
 @pytest.mark.parametrize(
