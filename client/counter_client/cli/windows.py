@@ -1,13 +1,11 @@
 """The widths of windows in counter names, such as the 1d of views@1d."""
 
 import re
-from functools import lru_cache
 
 CLOCK_WIDTH = re.compile("(?P<size>[1-9][0-9]{0,7})(?P<unit>[smh])")
 UNIT_SECONDS = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 
 
-@lru_cache(maxsize=16_384)  # The rows of a counter then also share one string, which saves memory.
 def respell_window(name: str) -> str:
     """Return a name that has an @ as the nodes list it: "a@1d" for "a@24h"."""
     base_name, _, suffix = name.rstrip().partition("@")

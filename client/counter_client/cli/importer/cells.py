@@ -64,6 +64,7 @@ def quote_cell(cell: str) -> str:
     return f"'{excerpt(cell, MAX_QUOTED_LENGTH)}'"
 
 
+@lru_cache(maxsize=16_384)  # The rows of a counter then also share one string, which saves memory.
 def parse_name(cell: str) -> str:
     """Return the name in a cell, with its window as the nodes list it: "a@1d" for "a@24h"."""
     name = unescape_formulas(cell)
