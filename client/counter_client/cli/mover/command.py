@@ -166,7 +166,7 @@ def refuse_rejected(counters: BulkClient, moves: list[Move]) -> None:
 
 def fail_because_counts_are_left(counters: BulkClient, left: list[Move]) -> NoReturn:
     if drop_expired(counters, left[:1]):
-        advice = f"something still writes to OLD; once it has switched to NEW, {RUN_AGAIN}"
+        advice = f"a program or another move still writes to OLD; once it has stopped, {RUN_AGAIN}"
     else:
         advice = f"only some nodes show these; give all nodes the same --keep, and {RUN_AGAIN}"
     fail(ExitStatus.MAY_HAVE_COUNTED, f"windows left: {describe(left)}", advice)
