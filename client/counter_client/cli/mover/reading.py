@@ -4,6 +4,8 @@ import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import groupby
+from operator import attrgetter
 from typing import NamedTuple
 
 from ...errors import CounterError, Refused
@@ -50,15 +52,20 @@ class Contents:
 
     def add(self, renaming: Renaming, rows: Iterable[Row]) -> None:
         """Add those rows of an export that belong to a renaming's OLD."""
-        for name, start, count in rows:
+        # Going counter by counter lets all of a counter's moves share its two names in memory.
+        for name, windows in groupby(rows, key=attrgetter("name")):
             if not renaming.covers(name):
                 continue
             self.existing.add(renaming.old)
             if is_unique_counter(name):
                 self.unique_names.add(name)
-            elif count:
-                at = choose_time(name, start)
-                self.moves.append(Move(name, renaming.apply(name), at, int(count)))
+                continue
+            new_name = renaming.apply(name)
+            self.moves += [
+                Move(name, new_name, choose_time(name, start), int(count))
+                for _name, start, count in windows
+                if count
+            ]
 
 
 def choose_time(name: str, start: Time | None) -> Time | None:
