@@ -1,4 +1,4 @@
-"""`import`, `import-log` and `delete`, when a node crashes during them or just afterwards."""
+"""`import`, `import-log`, `move` and `delete`, when a node crashes during or just after them."""
 
 import contextlib
 import itertools
@@ -126,6 +126,17 @@ def test_import_log_notices_a_lost_batch_and_a_rerun_fills_the_gap(run, node, tm
 
     assert run("import-log", log).status == 0
     assert run("sum", "views/", "--last", "all").stdout == "2500\n"
+
+
+def test_move_notices_a_lost_batch_and_a_rerun_moves_the_rest(run, node, connect):
+    node.start()
+    connect(node.url).increment_many({f"old/{n}": 1 for n in range(1000)}, durable=True)
+    node.crash_after(1)
+    status, output, errors = run("move", "--prefix", "old/", "new/", "--yes")
+    assert (status, output, LOSS in errors) == (75, "", True)
+
+    assert run("move", "--prefix", "old/", "new/", "--yes").status == 0
+    assert (run("sum", "old/").stdout, run("sum", "new/").stdout) == ("0\n", "1000\n")
 
 
 def test_delete_notices_a_lost_deletion(run, node, connect):
