@@ -1,5 +1,6 @@
-"""Jobs that load, move, export or delete many counters at once."""
+"""Jobs that load, move, compare, export or delete many counters at once."""
 
+import csv
 import ipaddress
 import random
 from collections import Counter
@@ -65,6 +66,22 @@ def move_history(trial: Trial) -> None:
     moved = [row._replace(name=row.name.replace("views/", "pages/", 1)) for row in rows]
     check(parse_export(trial.http().export("pages/")), sorted(moved))
     check({row.amount for row in parse_export(trial.http().export("views/"))}, {0})
+
+
+@job({Command: 50}, "counters")
+def diff_history(trial: Trial) -> None:
+    """`diff` of two files like that of import-history, in which every tenth row differs."""
+    caller = trial.start()
+    before = data.full_history(trial.size)
+    after = before.copy()
+    after[::10] = [row._replace(amount=row.amount + 1) for row in before[::10]]
+    for name, rows in [("before.csv", before), ("after.csv", after)]:
+        with (trial.folder / name).open("w", newline="") as file:
+            csv.writer(file).writerows(rows)
+
+    command = ["-m", "counter_client", "diff", "before.csv", "after.csv"]
+    output = trial.measure(lambda: caller.run_python(*command))
+    check(parse_export(output), sorted(row._replace(amount=1) for row in before[::10]))
 
 
 @job(everywhere(50), "counters")
