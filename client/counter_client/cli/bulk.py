@@ -13,9 +13,11 @@ command also waits for each writer's last write, which never arrives before earl
 The command does not repeat lost writes by itself, because that could erase newer counts.
 """
 
+import contextlib
 import signal
 import time
 import traceback
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import click
@@ -29,7 +31,7 @@ from ..transport.messages import Request, Response
 from ..transport.results import Fields
 from ..transport.transport import Transport
 from ..values import AnyRow, Row, encode_batch
-from .base import KEY_TTL_S, Command
+from .base import KEY_TTL_S, Command, describe_outage, describe_refusal
 from .output import (
     RETRY_ADVICE,
     ExitStatus,
@@ -43,17 +45,19 @@ from .output import (
 
 
 class NodeStatus(NamedTuple):
-    """Where a node could put a second copy of its writes.
+    """What a bulk command needs to know about a node, such as where it can put a second copy.
 
     Attributes:
         has_peers: The node is part of a cluster.
         reaches_peer: Some peer is responding. None if the node does not tell this caller.
         has_data_file: The node runs with --data.
+        has_same_keep: No peer is known to keep windows for another time than the node does.
     """
 
     has_peers: bool
     reaches_peer: bool | None
     has_data_file: bool
+    has_same_keep: bool = True
 
 
 class RecordingTransport(Transport):
@@ -112,6 +116,8 @@ class BulkClient(Counters):
             has_peers=bool(status["peers"]),
             reaches_peer=any(peer["reachable"] for peer in status["peers"]),
             has_data_file=status["self"]["data"] is not None,
+            # A 6.0 node in the same cluster lacks this field.
+            has_same_keep=all(peer.get("same_keep", True) for peer in status["peers"]),
         )
 
 
@@ -146,6 +152,23 @@ class BulkCommand(Command):
                 raise
             problem = "out of memory" if isinstance(error, MemoryError) else excerpt(repr(error))
             fail(ExitStatus.MAY_HAVE_COUNTED, f"unexpected error: {problem}", advice)
+
+
+@contextlib.contextmanager
+def before_writing(outcome: str) -> Iterator[None]:
+    """If the block fails or is interrupted, exit with a status that means that nothing counted.
+
+    Args:
+        outcome: The last line of the message, such as "nothing was moved".
+    """
+    try:
+        yield
+    except Refused as error:
+        fail(ExitStatus.REFUSED, describe_refusal(error), outcome)
+    except CounterError as error:
+        fail(ExitStatus.UNREACHABLE, *describe_outage(error), outcome)
+    except KeyboardInterrupt:
+        fail(ExitStatus.INTERRUPTED, outcome)
 
 
 def confirm_writes(counters: BulkClient, remedy: str) -> None:

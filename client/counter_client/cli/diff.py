@@ -22,7 +22,6 @@ from ..transport.results import parse_time
 from .base import main
 from .importer.cells import Start
 from .importer.files import CSV_FILE, read_file
-from .importer.midnights import CALENDAR_UNITS
 from .importer.reading import Table
 from .importer.totals import EXPORT_HEADER
 from .output import (
@@ -34,6 +33,7 @@ from .output import (
     print_bytes,
     warn,
 )
+from .windows import CALENDAR_UNITS
 
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 # Where an export inserts an apostrophe, so that a spreadsheet does not run a name as a formula.
@@ -73,7 +73,7 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
             )
         if missing == "zero":
             new.update(dict.fromkeys(absent, 0))
-        else:
+        elif absent:
             refuse_unmatched_times(absent, added=[key for key in new if key not in old])
 
         changed = sorted(key for key, count in new.items() if count != old.get(key, 0))
@@ -89,7 +89,8 @@ def read_both(before: TextIO, after: TextIO) -> tuple[Counts, Counts]:
     if new.midnights.are_ambiguous and not old.midnights.first_event_line:
         fail(ExitStatus.REFUSED, f"AFTER: {new.midnights.describe_ambiguity()}")
 
-    unique_names = {name for table in (old, new) for name, _ in table.amounts if is_unique(name)}
+    names = {name for table in (old, new) for name, _start in table.amounts}
+    unique_names = set(filter(is_unique, names))
     if unique_names:
         warn(
             f"unique counters left out, since CSV lacks their members: {len(unique_names):,},"

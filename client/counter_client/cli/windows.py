@@ -2,6 +2,7 @@
 
 import re
 
+CALENDAR_UNITS = ("d", "w", "mo")  # The windows of these counters start at midnight.
 CLOCK_WIDTH = re.compile("(?P<size>[1-9][0-9]{0,7})(?P<unit>[smh])")
 UNIT_SECONDS = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 

@@ -255,15 +255,13 @@ def test_window_that_expires_meanwhile_holds_up_no_other(run, start, before_batc
     assert read(node) == {("b/plain", None): 5}
 
 
-def test_history_that_only_another_node_shows_is_not_taken_for_moved(run, start):
+def test_nodes_that_differ_in_keep_move_nothing(run, start):
+    """The node that keeps less does not show the older window, so OLD would seem empty."""
     short, long = start("--keep=@1d=7"), start("--keep=@1d=100")
     add(long, [Row("a@1d", day(1), 1), Row("a@1d", day(30), 20)])
-    status, _, errors = run("move", "a@1d", "b@1d")
-    assert (status, "the same --keep" in errors, DELETE_ADVICE in errors) == (75, True, False)
-
-    servers = ",".join(long.servers + short.servers)
-    assert run("move", "a@1d", "b@1d", "--servers", servers).status == 0
-    assert long.count("b@1d", last="all") == 21
+    status, _, errors = run("move", "a@1d", "b@1d", "--servers", short.servers[0])
+    assert (status, "the same --keep" in errors) == (1, True)
+    assert long.count("a@1d", last="all", fresh=True) == 21
 
 
 @pytest.mark.parametrize(("limit", "status"), [(1300, 1), (2000, 75)])

@@ -1,21 +1,20 @@
 """Asks the nodes about an import's rows, without changing anything."""
 
-import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from datetime import datetime
 from http import HTTPStatus
 from typing import Literal, NoReturn
 
 from ...client import Counters
-from ...errors import CounterError, Refused
+from ...errors import Refused
 from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...problems import Problem
 from ...values import AnyRow, Reason, Row
-from ..base import describe_outage, describe_refusal
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
 from ..transfer import check_batch
+from ..windows import CALENDAR_UNITS
 from .key import ImportKey
-from .midnights import CALENDAR_UNITS, Midnights
+from .midnights import Midnights
 from .rejections import HOW_TO_CORRECT, Rejections
 
 Window = tuple[str, datetime]  # A counter's name, and the start of one of its windows.
@@ -34,24 +33,6 @@ class WindowFinder:
             [(start, _count)] = self._counters.windows(row.name, at=row.at)
             self._starts[suffix, row.at] = start
         return row.name, self._starts[suffix, row.at]
-
-
-@contextlib.contextmanager
-def before_writing(remedy: str) -> Iterator[None]:
-    """If the block fails or is interrupted, exit with a status that means that nothing counted.
-
-    Args:
-        remedy: How to finish the import, such as "run the same command again".
-    """
-    advice = f"{NOTHING_IMPORTED}; to import the rows, {remedy}"
-    try:
-        yield
-    except Refused as error:
-        fail(ExitStatus.REFUSED, describe_refusal(error), advice)
-    except CounterError as error:
-        fail(ExitStatus.UNREACHABLE, *describe_outage(error), advice)
-    except KeyboardInterrupt:
-        fail(ExitStatus.INTERRUPTED, advice)
 
 
 def find_existing_counters(

@@ -14,6 +14,7 @@ With --set, writing a row twice does no harm. Any other import has a key, by whi
 recognize the batches that they have already added; see key.py.
 """
 
+from contextlib import AbstractContextManager
 from typing import TextIO
 
 import click
@@ -22,10 +23,9 @@ from ...keys import MAX_KEY_TTL_S, MIN_KEY_TTL_S
 from ...problems import Problem
 from ...values import Row, batches
 from ..base import main
-from ..bulk import BulkClient, BulkCommand, confirm_writes
+from ..bulk import BulkClient, BulkCommand, before_writing, confirm_writes
 from ..output import NOTHING_IMPORTED, advise_retry, show_progress, warn
 from .checking import (
-    before_writing,
     fail_because_counters_exist,
     fail_if_midnights_move,
     find_existing_counters,
@@ -90,7 +90,7 @@ def import_(
     if key_ttl and replace:
         raise click.UsageError("--set has no key; remove --key-ttl")
 
-    with before_writing(RUN_AGAIN):
+    with before_importing(RUN_AGAIN):
         rows, midnights = read_rows(file)
     if replace:
         set_rows(counters, rows, skip_rejected=skip_rejected, dry_run=dry_run)
@@ -121,7 +121,7 @@ def add_rows(
 ) -> None:
     """Import with --add and the --key `key_name` or, if that is None, with neither option."""
     is_first_load = key_name is None
-    with before_writing(RUN_AGAIN), show_progress(f"Preparing {len(rows):,} rows"):
+    with before_importing(RUN_AGAIN), show_progress(f"Preparing {len(rows):,} rows"):
         # Every run must form the same batches, even if its file has the rows in another order.
         rows.sort(key=tuple)  # Python compares plain tuples much faster.
         row_batches = list(batches(rows))
@@ -131,13 +131,13 @@ def add_rows(
     rerun = f"run the same command with {key.options}" if is_first_load else RUN_AGAIN
     if is_first_load:
         # --add skips this lookup, so advise it only for an import that has passed the lookup once.
-        with before_writing(rerun if is_rerun else RUN_AGAIN):
+        with before_importing(rerun if is_rerun else RUN_AGAIN):
             with show_progress("Looking for existing counters"):
                 existing_names = find_existing_counters(counters, {row.name for row in rows})
         if existing_names:
             fail_because_counters_exist(existing_names, key, is_rerun=is_rerun)
 
-    with before_writing(RUN_AGAIN if dry_run else rerun):
+    with before_importing(RUN_AGAIN if dry_run else rerun):
         rejections = find_rejections(counters, row_batches, replace=False)
         # A token's keys are kept apart by the names that it may write. If it skipped the others, a
         # run with a wider token would not recognize its batches, and add them again.
@@ -169,7 +169,7 @@ def add_rows(
 
 def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_run: bool) -> None:
     """Import with --set."""
-    with before_writing(RUN_AGAIN):
+    with before_importing(RUN_AGAIN):
         with show_progress(f"Preparing {len(rows):,} rows"):
             row_batches = list(batches(rows))
             # This lookup is needed only for its side effect. It is a fresh read, so the node first
@@ -198,6 +198,11 @@ def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_
         summary.record(Outcome.IMPORTED, len(rejections), rejections)
         confirm_writes(counters, RUN_AGAIN)
         report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
+
+
+def before_importing(remedy: str) -> AbstractContextManager[None]:
+    """Return the context of a step that writes no rows. `remedy` says how to try again."""
+    return before_writing(f"{NOTHING_IMPORTED}; to import the rows, {remedy}")
 
 
 def print_dry_run(row_count: int, rejections: Rejections) -> None:

@@ -9,9 +9,8 @@ But in a file with one row for each event, the same timestamp does mean an insta
 at midnight, so if any day, week or month has another time, all midnights remain instants.
 """
 
+from ..windows import CALENDAR_UNITS
 from .cells import Start
-
-CALENDAR_UNITS = ("d", "w", "mo")  # The windows of these counters start at midnight.
 
 
 class Midnights:

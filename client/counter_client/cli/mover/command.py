@@ -2,14 +2,13 @@
 
 import contextlib
 from collections.abc import Iterator
-from typing import NoReturn
 
 import click
 
-from ...errors import CounterError, Refused
+from ...errors import Refused
 from ...problems import Problem
-from ..base import complete_name, describe_outage, describe_refusal, main
-from ..bulk import BulkClient, BulkCommand, confirm_writes, wait_for_every_node
+from ..base import complete_name, describe_refusal, main
+from ..bulk import BulkClient, BulkCommand, before_writing, confirm_writes, wait_for_every_node
 from ..output import (
     ExitStatus,
     advise_retry,
@@ -19,9 +18,9 @@ from ..output import (
     show_progress,
     warn,
 )
-from .reading import Contents, Move, read_contents, read_other_nodes
+from .reading import Contents, Move, read_contents
 from .renaming import Renaming, parse_renamings
-from .writing import drop_expired, find_rejection, send_moves, split_moves
+from .writing import find_rejection, send_moves, split_moves
 
 MAX_PASSES = 4
 
@@ -62,7 +61,7 @@ def move(
     command again.
     """
     renamings = parse_renamings(olds, new, is_prefix=is_prefix)
-    with before_moving():
+    with before_writing(NOTHING_MOVED):
         contents = read_contents(counters, renamings)
         refuse_missing(renamings, contents)
         refuse_rejected(counters, contents.moves)
@@ -72,13 +71,17 @@ def move(
         return
     if is_prefix and contents.moves and not yes:
         ask_for_confirmation(contents.moves)
-        with before_moving():  # The answer may have taken any time.
+        with before_writing(NOTHING_MOVED):  # The answer may have taken any time.
             contents = read_contents(counters, renamings)
 
     with while_moving(f"stopped; to finish, {RUN_AGAIN}"):
         contents = move_until_empty(counters, renamings, contents)
-        if left := contents.moves or read_other_nodes(counters, renamings):
-            fail_because_counts_are_left(counters, left)
+    if contents.moves:
+        fail(
+            ExitStatus.MAY_HAVE_COUNTED,
+            f"windows left: {describe(contents.moves)}",
+            f"a program or another move still writes to OLD; once it has stopped, {RUN_AGAIN}",
+        )
 
     command = "counter delete --strict --prefix" if is_prefix else "counter delete --strict"
     warn(f"OLD now counts 0; if nothing writes to it any more, you can remove it with `{command}`")
@@ -121,19 +124,6 @@ def move_once(counters: BulkClient, moves: list[Move]) -> int:
 
 
 @contextlib.contextmanager
-def before_moving() -> Iterator[None]:
-    """If the block fails or is interrupted, exit with a status that means that nothing counted."""
-    try:
-        yield
-    except Refused as error:
-        fail(ExitStatus.REFUSED, describe_refusal(error), NOTHING_MOVED)
-    except CounterError as error:
-        fail(ExitStatus.UNREACHABLE, *describe_outage(error), NOTHING_MOVED)
-    except KeyboardInterrupt:
-        fail(ExitStatus.INTERRUPTED, NOTHING_MOVED)
-
-
-@contextlib.contextmanager
 def while_moving(advice: str) -> Iterator[None]:
     """If the block fails or is interrupted, exit with the `advice` on how to finish."""
     with advise_retry(advice, has_written=True):
@@ -162,14 +152,6 @@ def refuse_rejected(counters: BulkClient, moves: list[Move]) -> None:
         problem = EXPLANATIONS.get(reason.type) or excerpt(reason)
         advice = f"{NOTHING_MOVED}; once that is resolved, {RUN_AGAIN}"
         fail(ExitStatus.REFUSED, f"{excerpt(row.name)}: {problem}", advice)
-
-
-def fail_because_counts_are_left(counters: BulkClient, left: list[Move]) -> NoReturn:
-    if drop_expired(counters, left[:1]):
-        advice = f"a program or another move still writes to OLD; once it has stopped, {RUN_AGAIN}"
-    else:
-        advice = f"only some nodes show these; give all nodes the same --keep, and {RUN_AGAIN}"
-    fail(ExitStatus.MAY_HAVE_COUNTED, f"windows left: {describe(left)}", advice)
 
 
 # Other messages

@@ -1,6 +1,5 @@
 """Finds the counts that the OLD of `counter move` still has."""
 
-import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -8,15 +7,14 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
-from ...errors import CounterError, Refused
+from ...errors import Refused
+from ...names import is_unique
 from ...transport.messages import Request
-from ...transport.results import parse_csv
 from ...values import Row, Time
 from ..bulk import BulkClient
 from ..output import excerpt, show_progress
-from .renaming import Renaming, is_unique_counter
-
-CALENDAR_UNITS = ("d", "w", "mo")
+from ..windows import CALENDAR_UNITS
+from .renaming import Renaming
 
 
 class Move(NamedTuple):
@@ -57,7 +55,7 @@ class Contents:
             if not renaming.covers(name):
                 continue
             self.existing.add(renaming.old)
-            if is_unique_counter(name):
+            if is_unique(name):
                 self.unique_names.add(name)
                 continue
             new_name = renaming.apply(name)
@@ -85,6 +83,7 @@ def read_contents(counters: BulkClient, renamings: list[Renaming]) -> Contents:
     contents = Contents()
     with show_progress("Reading the counts"):
         require_permissions(counters, renamings)
+        require_same_keep(counters)
         for renaming in renamings:
             rows = counters.rows(renaming.old, window=renaming.window, fresh=True, after=after)
             contents.add(renaming, rows)
@@ -106,22 +105,14 @@ def require_permissions(counters: BulkClient, renamings: list[Renaming]) -> None
                 )
 
 
-def read_other_nodes(counters: BulkClient, renamings: list[Renaming]) -> list[Move]:
-    """Return the counts that OLD has at some node in --servers besides the current one.
+def require_same_keep(counters: BulkClient) -> None:
+    """Raise `Refused` if the nodes differ in --keep.
 
-    If the nodes differ in --keep, they all store the longest history, but each exports only as much
-    as its own rules keep. So OLD can look empty at one node, and still have old windows at another.
+    They then all store the longest history, but each exports only as much as its own rules keep. So
+    OLD could look empty at one node, and still have old windows at another.
     """
-    _current, *others = counters.transport.failover.nodes_in_order()
-    for node in others:
-        contents = Contents()
-        # The list may have a retired node. A fresh read has just reached all that are in use.
-        with contextlib.suppress(CounterError):
-            for renaming in renamings:
-                query = {"format": "csv", "prefix": renaming.old, "window": renaming.window}
-                request = Request("GET", "/counts", query=query)
-                export = node.send(request, counters.deadline).body.decode()
-                contents.add(renaming, parse_csv(export))
-        if contents.moves:
-            return contents.moves
-    return []
+    if not counters.read_node_status().has_same_keep:
+        raise Refused(
+            "the nodes keep windows for different times, so this one may not show all of OLD;"
+            " give all nodes the same --keep"
+        )

@@ -65,7 +65,7 @@ def check_prefixes(prefixes: list[str]) -> None:
 
 def check_names(names: list[str]) -> None:
     for name in names:
-        if is_unique_counter(name):
+        if is_unique(name):
             raise click.UsageError(
                 f"{excerpt(name)} is a unique counter, whose members cannot be moved"
             )
@@ -74,8 +74,3 @@ def check_names(names: list[str]) -> None:
     for first, second in pairwise(sorted(names)):
         if first == second:
             raise click.UsageError(f"{excerpt(first)} is given twice; name each counter once")
-
-
-def is_unique_counter(name: str) -> bool:
-    """Return True for "users@1d:unique", but False for "users:unique", which is a plain counter."""
-    return has_windows(name) and is_unique(name)
