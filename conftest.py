@@ -1,4 +1,4 @@
-"""Skips the tests that need a package or a program that is not installed.
+"""Skips the tests that need a package or a program that is not installed, or are not selected.
 
 Plain `pytest` needs only requests, urllib3, pytest and pytest-timeout. A test that needs more
 just imports it, or calls `require_program`. With --require-all, as in CI, such a test fails
@@ -35,6 +35,14 @@ def pytest_addoption(parser):
         action="store_true",
         help="fail, rather than skip, the tests that need a missing package or program",
     )
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Leave out the files without quick tests, since importing all takes a third of a quick run."""
+    is_quick_run = config.getoption("markexpr") in ("quick", "quick and not heavy")
+    if is_quick_run and collection_path.match("test_*.py"):
+        return "mark.quick" not in collection_path.read_text("utf-8") or None
+    return None
 
 
 def find_reason_to_skip(error, config):

@@ -1,4 +1,4 @@
-"""The project's checks. `nox` runs the quick check, and `nox --list` shows every session.
+"""The project's checks. `nox` runs the default check, and `nox --list` shows every session.
 
 The sessions with the tag "ci" are the steps of .ci/run, which installs the programs they need.
 """
@@ -33,7 +33,7 @@ temporary_folder = tempfile.TemporaryDirectory(prefix="counter-tools-")
 TOOLS = Path(temporary_folder.name)
 
 
-# The quick check
+# The default check
 
 
 @nox.session(venv_backend="micromamba", tags=["ci"])

@@ -7,6 +7,8 @@ import pytest
 from counter.config import SECTIONS, Config, find_unknown_variables, parse_arguments
 from counter.process.addresses import split_address
 
+pytestmark = pytest.mark.quick
+
 
 def test_all_options_have_defaults():
     assert parse_arguments([]) == Config()

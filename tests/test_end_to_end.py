@@ -14,6 +14,8 @@ import pytest
 
 from tests.helpers import Client, wait_until
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def processes(start_process):

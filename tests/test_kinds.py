@@ -19,7 +19,7 @@ from tests.helpers import (
     write_private,
 )
 
-pytestmark = pytest.mark.parametrize("tag", KIND_BY_TAG)
+pytestmark = [pytest.mark.quick, pytest.mark.parametrize("tag", KIND_BY_TAG)]
 
 
 def report(node, name, number):

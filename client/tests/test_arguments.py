@@ -13,6 +13,8 @@ from counter_client import Counters, MemberRow, Meter, Refused, Row
 
 from tests.helpers import wait_until
 
+pytestmark = pytest.mark.quick
+
 
 def to_enum(value):
     """Return a member of an enum such as `class Choice(str, Enum)`, which prints as its name."""

@@ -12,6 +12,8 @@ from counter_client import (
 )
 from scripted_node import COUNTED, response
 
+pytestmark = pytest.mark.quick
+
 
 def test_writes_return_the_new_values(counters):
     assert counters.increment("writes", 5) == 5

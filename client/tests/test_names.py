@@ -6,6 +6,8 @@ from counter_client.names import common_prefix, to_url_path
 
 from counter.model.names import parse_name
 
+pytestmark = pytest.mark.quick
+
 
 def test_escaped_names_are_valid_and_distinct():
     texts = ["/@a", "/%40a", "..", "a/./b", "a\n", "\udcff", "ü" * 200, "ü" * 201, "/." * 200]

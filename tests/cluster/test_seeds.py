@@ -7,6 +7,8 @@ import pytest
 from counter.cluster.seeds import Seeds
 from counter.errors import PeerError, PeerLoading, PeerRefused
 
+pytestmark = pytest.mark.quick
+
 TIMEOUT = PeerError("timed out")
 
 

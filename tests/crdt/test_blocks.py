@@ -4,6 +4,8 @@ import pytest
 
 from counter.crdt import blocks
 
+pytestmark = pytest.mark.quick
+
 BLOCK = 641
 FIRST = 20512  # the first of the block's 32 windows
 

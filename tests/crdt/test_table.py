@@ -7,6 +7,8 @@ import pytest
 from counter.crdt.row_keys import Owner
 from counter.crdt.table import Row, Table, WriteId, new_id
 
+pytestmark = pytest.mark.quick
+
 # The writer ids of the tables a and b.
 A = "aaaaaaaa-0000-8000"
 B = "bbbbbbbb-0000-8000"

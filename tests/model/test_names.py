@@ -5,6 +5,8 @@ import pytest
 from counter.errors import Invalid
 from counter.model.names import PLAIN, normalize_prefix, parse_name, suffix_of
 
+pytestmark = pytest.mark.quick
+
 VALID = ["visits", "...", ".hidden/.git", "a b", 'quote"and\\backslash', "ü" * 128]
 VALID += ["blog/über-uns", "\N{MAN}\N{ZERO WIDTH JOINER}\N{WOMAN}", "/", "/a", "a/", "a//b"]
 VALID += ["visits@1h", "views/@1d", "a@1w", "a@7d", "a@12mo", "a@366d"]

@@ -10,7 +10,7 @@ import pytest
 from tests.helpers import run_node
 from tests.test_layers import FILES, ROOT
 
-pytestmark = pytest.mark.usefixtures("race_detector")
+pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("race_detector")]
 
 LOCK_TYPES = {"Lock", "RLock", "Condition", "Semaphore", "BoundedSemaphore"}
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.simulation.schedule import run_schedule
 
-NORMAL_SEEDS = range(5)
+NORMAL_SEEDS = [pytest.param(0, marks=pytest.mark.quick), *range(1, 5)]
 HEAVY_SEEDS = [pytest.param(seed, marks=pytest.mark.heavy) for seed in range(5, 100)]
 
 

@@ -24,6 +24,8 @@ from scripted_node import COUNTED, DEAD_NODE, GENEROUS_TIMEOUTS, response
 
 from tests.helpers import DEADLINE_S, wait_until
 
+pytestmark = pytest.mark.quick
+
 CLIENT = Path(__file__).parents[2]
 MANY = 3 * THREADS_PER_POOL
 

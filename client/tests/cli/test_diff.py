@@ -43,6 +43,7 @@ def test_only_the_rows_that_differ_are_printed(diff):
     assert result.stderr == "counter: rows that differ: 2\n"
 
 
+@pytest.mark.quick
 def test_rows_that_only_before_has_need_a_choice(diff):
     files = ["a,1", "gone,3", "zero,0"], ["a,2"]
     status, output, errors = diff(*files)

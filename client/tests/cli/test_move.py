@@ -277,6 +277,7 @@ def test_full_node_gets_no_advice_to_delete(run, start, limit, status):
 # Other writers, and failures
 
 
+@pytest.mark.quick
 def test_increments_that_arrive_meanwhile_move_too(run, counters, before_batch):
     counters.increment("late/a", 100)
     before_batch(lambda number: number == 1 and counters.increment("late/a", 7))

@@ -24,6 +24,8 @@ from counter_client.aio import AsyncCounters, AsyncMeter
 from counter_client.meter.bulk import MAX_EVENTS
 from scripted_node import DEAD_NODE, GENEROUS_TIMEOUTS, response
 
+pytestmark = pytest.mark.quick
+
 NOW = datetime.now(timezone.utc)
 
 

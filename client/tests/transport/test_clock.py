@@ -13,6 +13,8 @@ from scripted_node import (
     response,
 )
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("seconds", [-40 * 86_400, -200, 200, 40 * 86_400])
 def test_client_with_a_wrong_clock_still_counts(shared_node, connect, shift_clock, seconds):

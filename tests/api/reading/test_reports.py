@@ -5,6 +5,8 @@ import pytest
 from counter.api.reports import export
 from tests.helpers import UNREACHABLE, connect, get_problem
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def node(noon, start_node):

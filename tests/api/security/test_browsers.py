@@ -4,6 +4,8 @@ import socket
 
 import pytest
 
+pytestmark = pytest.mark.quick
+
 SHOP = "https://shop.example"
 FROM_SHOP = {"Origin": SHOP, "Sec-Fetch-Site": "cross-site"}  # headers that a browser sends
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.quick
+
 # Values of Retry-After at 08:00, which is the time of the `clock` fixture.
 HOUR_LEFT = "3600"
 DAY_LEFT = str(16 * 3600)

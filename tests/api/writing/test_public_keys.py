@@ -7,6 +7,8 @@ import pytest
 from tests.api.callers import bearer
 from tests.helpers import get_problem
 
+pytestmark = pytest.mark.quick
+
 TOKENS = """
 write owner
 count page  likes/

@@ -7,6 +7,7 @@ import pytest
 from tests.helpers import DEADLINE_S, UNREACHABLE, Client, get_problem, wait_until
 
 
+@pytest.mark.quick
 def test_racing_callers_at_all_nodes_get_exactly_the_limit(cluster):
     def order(number):
         with Client(cluster[number % 3].address) as node:

@@ -132,6 +132,7 @@ def test_dry_run_points_out_wrong_options_and_writes_nothing(load, counters):
     assert load([line], SITE, "--query=p").stderr == ""
 
 
+@pytest.mark.quick
 def test_a_day_that_has_views_is_skipped_and_named(load, counters):
     counters.increment("views/?p=12@1d", 10, at=day(3))
     result = load([log_line("/?p=12")] * 11 + [log_line(days_ago=4)], SITE)

@@ -12,6 +12,8 @@ from log_lines import PERSON, caddy_line, log_line
 
 from tests.helpers import PROGRAM, run_program
 
+pytestmark = pytest.mark.quick
+
 SCRIPT = PROGRAM.parent / "counter/api/count_views.js"
 SITE = SiteOptions(hosts=["blog.example"], page_parameters=["p", "cat"])
 

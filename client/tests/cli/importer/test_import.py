@@ -85,6 +85,7 @@ def test_import_does_not_fill_the_key_table(load):
         assert load(*lines, options=["--servers", url]).status == 0
 
 
+@pytest.mark.quick
 def test_count_may_return_to_an_earlier_value(run, load):
     for count in (5, 7, 5, 0):
         load(f"revised,{count}", options=["--set"])
@@ -96,6 +97,7 @@ def test_dry_run_adds_nothing(run, load):
     assert run("get", "dry").stdout == "0\n"
 
 
+@pytest.mark.quick
 def test_rows_older_than_the_retention_are_skipped_only_on_request(run, load):
     lines = [f"old/{number},1" for number in range(1500)] + ["old/daily@1d,2001-01-01,1"]
     status, _, errors = load(*lines)

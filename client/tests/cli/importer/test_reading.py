@@ -63,6 +63,7 @@ FORMS = {
 }
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("form", FORMS)
 def test_each_form_has_the_rows_of_a_clean_file(form):
     assert read(FORMS[form]) == ROWS
@@ -130,6 +131,7 @@ def test_another_time_of_day_makes_midnights_instants(time):
     assert rows[0].at == "2026-03-04T00:00:00Z"
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize(
     "text, line, cause",
     [
