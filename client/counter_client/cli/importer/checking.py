@@ -99,8 +99,11 @@ def fail_if_midnights_move(counters: Counters, rows: Iterable[Row], midnights: M
     finder = WindowFinder(counters)
 
     def moves(row: Row, date: str) -> bool:
+        _name, start = window = finder.find(row)
+        if start.date().isoformat() == date:
+            return False
         try:
-            return finder.find(row) != finder.find(row._replace(at=date))
+            return finder.find(row._replace(at=date)) != window
         except Refused as error:
             if error.type == Problem.WINDOW_EXPIRED:
                 return True  # Only the date can have such a window.

@@ -1,6 +1,5 @@
 """Reads a CSV file of counts, and adds up the rows of each name and start."""
 
-import contextlib
 import csv
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -79,7 +78,7 @@ class Lines:
             self._row_length += len(line)
             if self._row_length > MAX_ROW_LENGTH:
                 problem = f"the row is longer than {MAX_ROW_LENGTH:,} characters"
-                raise BadLine(self.number, f"{problem}; is this CSV, with all its quotes closed?")
+                raise BadLine(self.number, f"{problem}; check that all quotes are closed")
             if self.number > MAX_LINES:
                 raise BadLine(self.number, f"a file may have {MAX_LINES:,} lines; split it")
             yield line
@@ -109,7 +108,7 @@ def add_up_rows(texts: Iterable[str]) -> Table:
     first_lines = list(islice(texts, MAX_TITLE_LINES + 1))
     # A successful export has at least a header, so an empty file suggests that the export failed.
     if not first_lines:
-        raise BadFile("the file is empty")
+        raise BadFile("the file is empty; check the program that wrote it")
 
     layout = find_layout(first_lines)
     lines = Lines(chain(first_lines, texts))
@@ -128,7 +127,10 @@ def add_up_rows(texts: Iterable[str]) -> Table:
 
 def parse_rows(lines: Lines, layout: Layout) -> Iterator[Record]:
     """Yield a record for each row below the title. Raises BadLine."""
-    table = islice(lines, layout.title_lines, None)
+    table = iter(lines)
+    for _title in islice(table, layout.title_lines):
+        lines.end_row()
+
     reader = csv.reader(table, delimiter=layout.separator, skipinitialspace=True, strict=True)
     parse_row = parse_without_header
     is_first_row = True
@@ -152,7 +154,7 @@ def parse_rows(lines: Lines, layout: Layout) -> Iterator[Record]:
                 if name.endswith(" "):
                     refuse_padding(name, cells, "".join(row_lines))
                 if len(row_lines) > 1 and "\n" not in name:  # Nodes reject such a name.
-                    refuse_stray_quote(row_lines, layout.separator, parse_row)
+                    refuse_stray_quote(cells, row_lines, layout.separator, parse_row)
                 yield record
             is_first_row = False
     except UnicodeError:
@@ -174,22 +176,25 @@ def refuse_padding(name: str, cells: list[str], text: str) -> None:
 
 
 def refuse_stray_quote(
-    row_lines: list[str], separator: str, parse_row: Callable[[list[str]], Record]
+    cells: list[str], row_lines: list[str], separator: str, parse_row: Callable[[list[str]], Record]
 ) -> None:
-    """Raise ValueError if several lines of a row would be rows by themselves, but for the quotes.
+    """Raise ValueError if a row's first and last lines would both be rows, but for the quotes.
 
     By default, sqlite3 quotes nothing. So a text that begins with a quote swallows the later rows.
     """
-    row_count = 0
-    for line in row_lines:
-        with contextlib.suppress(ValueError):
-            parse_row(line.rstrip("\n").split(separator))
-            row_count += 1
-    if row_count > 1:
-        raise ValueError(
-            "a quote on an earlier line joins several lines that look like rows into one cell;"
-            " remove the columns other than name, start and count"
-        )
+    column = next(index for index, cell in enumerate(cells) if "\n" in cell)
+    first, last = (line.rstrip("\n").split(separator) for line in (row_lines[0], row_lines[-1]))
+    # Any extra separators on the first line belong to the text that begins with the quote.
+    del first[column : column + max(0, len(first) - len(cells))]
+    try:
+        parse_row(first)
+        parse_row(last)
+    except ValueError:
+        return
+    raise ValueError(
+        "this line looks like a row, but a quote on an earlier line makes it part of a cell;"
+        " remove the columns other than name, start and count"
+    )
 
 
 def describe_unknown_header(line: str) -> str:

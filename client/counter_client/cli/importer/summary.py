@@ -21,8 +21,9 @@ SKIPPED_EARLIER = (
     "import a file with only those rows"
 )
 HOW_TO_START_OVER = (
-    "if they were erased on purpose, nothing is left to do; otherwise delete all of the file's"
-    " counters, which also erases counts from other sources, and use --add with a new --key"
+    "if they were erased on purpose, nothing is left to do; another run does not restore them",
+    "to start over, delete all of the file's counters, which erases their other counts too,"
+    " and use --add with a new --key",
 )
 
 
@@ -99,4 +100,4 @@ def report_erased_counters(summary: Summary) -> None:
     )
     if len(names) > len(summary.earlier_names) / 2:
         has_counted = summary.outcomes[Outcome.IMPORTED]
-        fail(ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED, HOW_TO_START_OVER)
+        fail(ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED, *HOW_TO_START_OVER)

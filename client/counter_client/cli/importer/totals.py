@@ -67,12 +67,14 @@ class TotalFinder:
 
     def refuse_totals(self) -> None:
         """Raise BadLine for the first total. Call this after the last row."""
-        labelled = self._labelled
+        common = [row for row in self._labelled if COMMON_LABEL.fullmatch(row.name)]
         if self.may_be_export:
-            labelled = [
-                row for row in labelled if COMMON_LABEL.fullmatch(row.name) and not row.is_quoted
-            ]
+            self._refuse_totals_among([row for row in common if not row.is_quoted])
+        else:
+            self._refuse_totals_among(self._labelled)
+            self._refuse_totals_among(common)  # A row such as NULL need not end a section.
 
+    def _refuse_totals_among(self, labelled: list[LabelledRow]) -> None:
         section_start, sum_before_section = 0, 0
         for row in labelled:
             refuse_if_sum(row, self._row_count - 1, self._sum - row.amount)
