@@ -134,8 +134,8 @@ def refuse_unmatched_times(kept: list[RowKey], added: list[RowKey]) -> None:
         if (name, not is_start) in kept_forms and (name, is_start) not in kept_forms:
             fail(
                 ExitStatus.REFUSED,
-                f"AFTER's row {describe((name, time))} is dated unlike that counter's rows in"
-                " BEFORE, so it may be new or may replace some of them",
+                f"cannot tell whether AFTER's row {describe((name, time))} is new or a correction,"
+                " since only one file dates that counter's rows at the start of their windows",
                 "date the rows alike in both files",
             )
 

@@ -29,4 +29,4 @@ def export(counters: Counters, prefix: str, **options: Any) -> None:
         print_bytes(piece)  # Bytes keep their line endings, even on Windows.
 
     if has_unique_counters:
-        warn("unique counts cannot be imported, since CSV lacks their members; a backup has those")
+        warn("unique counts cannot be imported from CSV; to copy them, use a backup")

@@ -100,7 +100,7 @@ def test_negative_count_moves_with_a_warning(run, counters):
     counters.increment("negative/a", -9)
     status, _, errors = run("move", "negative/a", "negative/b")
     assert (status, counters.count("negative/b")) == (0, -9)
-    assert "negative counts, which lower those of NEW: 1, such as -9 in negative/a" in errors
+    assert "negative counts, which lower NEW: 1, such as -9 in negative/a" in errors
 
 
 def test_prefixes_merge_and_leave_their_unique_counters(run, counters):

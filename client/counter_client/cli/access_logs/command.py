@@ -50,7 +50,7 @@ OPTIONAL_KINDS = {
     "?": "pages such as /?p=12, which need --query",
     "#/": "#/ routes",
 }
-HOW_TO_REPLACE = "an import never adds to a day; to replace one, give all its logs, with --replace"
+HOW_TO_REPLACE = "days that have views are left as they are; to overwrite them, use --replace"
 
 
 @main.command("import-log", cls=BulkCommand)
@@ -84,7 +84,7 @@ def import_log(
     if replace and not options.hosts:
         raise click.UsageError("--replace needs --site, or it would erase the days' referrers")
     if replace and not logs and not (yes or dry_run):
-        raise click.UsageError("--replace cannot ask while it reads standard input; add --yes")
+        raise click.UsageError("--replace cannot confirm while reading standard input; add --yes")
 
     tally = tally_logs(counters, logs or ("-",), options)
     with show_progress("Reading the counts that the nodes have"):

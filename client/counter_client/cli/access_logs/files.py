@@ -37,8 +37,9 @@ def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
         with exit_if_damaged(path), open_log(path) as log:
             for index, line in enumerate(log):
                 if index == 0 and line.startswith(COMPRESSED):  # All its lines would be skipped.
-                    problem = f"{describe_path(path)} is compressed; unpack it, or name a gzip *.gz"
-                    fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
+                    problem = f"{describe_path(path)} is compressed"
+                    advice = "unpack it or, if it is gzip, end its name in .gz"
+                    fail(ExitStatus.REFUSED, f"{problem}; {advice}", NOTHING_IMPORTED)
                 other = numbers_by_first_line.get(line.rstrip(), number)
                 if other != number:
                     problem = f"{path} overlaps {paths[other]}; give only one of them"
@@ -76,7 +77,9 @@ def split_lines(file: IO[bytes], path: str) -> Iterator[bytes]:
     while piece := stream.readline(MAX_LINE_BYTES):
         bytes_read += len(piece)
         if bytes_read > MAX_BYTES_WITHOUT_LINE_BREAK:
-            problem = f"{describe_path(path)} is not a log: it has gigabytes without a line break"
+            problem = (
+                f"{describe_path(path)} has gigabytes without a line break; check that it is a log"
+            )
             fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
 
         # The comparison with NULS is many times as fast as stripping them.

@@ -78,7 +78,7 @@ def import_(
     with the same --key add their rows only once, so an interrupted import can be run again.
     """
     if add and replace:
-        raise click.UsageError("choose either --add or --set")
+        raise click.UsageError("--add and --set exclude each other; choose one")
     if add and not key:
         raise click.UsageError(
             "--add needs --key NAME, so that a second run adds nothing twice;"

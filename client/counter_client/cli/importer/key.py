@@ -118,7 +118,7 @@ def bind_key(counters: BulkClient, key: ImportKey) -> None:
     if counters.transport.written_name:
         wait_for_copy(counters, counters.transport.written_name)
     else:
-        warn("without a token, --key protects only a second run that has exactly the same rows")
+        warn("without a token, a rerun with changed rows counts again; set COUNTER_TOKEN")
 
 
 def send_binding(counters: BulkClient, key: ImportKey, prefix: str, **options: Any) -> Receipt:

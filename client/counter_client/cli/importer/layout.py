@@ -157,7 +157,7 @@ class Header:
             name, count = cells[self._name], cells[self._count]
         except IndexError:
             problem = f"the row has only {len(cells)} of the {len(self._labels)} columns"
-            raise ValueError(problem) from None
+            raise ValueError(f"{problem}; complete it, or remove it") from None
         start = cells[self._start] if self._start is not None and self._start < len(cells) else ""
         return parse_record(name, start, count)
 
@@ -187,7 +187,9 @@ def parse_without_header(cells: list[str]) -> Record:
 def parse_record(name_cell: str, start_cell: str, count_cell: str) -> Record:
     """Parse the three values of a row. Raises ValueError."""
     if len(name_cell) + len(start_cell) > MAX_NAME_AND_START_LENGTH:
-        raise ValueError(f"the name or the start of {quote_cell(name_cell)} is far too long")
+        raise ValueError(
+            f"the name or the start of {quote_cell(name_cell)} is too long; shorten it"
+        )
 
     name = parse_name(name_cell)
     start = parse_start(start_cell)

@@ -15,7 +15,7 @@ MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
 ADVICE_BY_PROBLEM: dict[str, str] = {
     Problem.COUNTERS_FULL: "raise the nodes' --max-counters",
     Problem.WINDOWS_FULL: "raise the nodes' --max-windows",
-    Problem.WINDOW_EXPIRED: "remove the expired rows, or do what their lines above advise",
+    Problem.WINDOW_EXPIRED: "remove the expired rows, or follow the advice beside them",
     Problem.NOT_ALLOWED: "remove those rows, or use a token that may write them",
 }
 CORRECT_THE_FILE = "correct the file"

@@ -131,7 +131,7 @@ def add_batch(
         return Outcome.ADDED_OR_SKIPPED_EARLIER, names
     advice = (
         f"stopped; to finish, run the command with {key.options} --skip-rejected,"
-        " and then add a file with only the rows above"
+        " and then import the rows above from a file of their own, with --add and a new --key"
     )
     fail_on_new_rejections(receipt.rejected, expected, advice)
     return (Outcome.ADDED_EARLIER if receipt.replayed else Outcome.IMPORTED), names

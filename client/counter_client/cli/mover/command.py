@@ -173,7 +173,7 @@ def ask_for_confirmation(moves: list[Move]) -> None:
 
 def warn_of_negative_counts(moves: list[Move]) -> None:
     if negative := [each for each in moves if each.amount < 0]:
-        warn(f"negative counts, which lower those of NEW: {describe(negative)}")
+        warn(f"OLD has negative counts, which lower NEW: {describe(negative)}")
 
 
 def warn_of_unique_counters(contents: Contents) -> None:

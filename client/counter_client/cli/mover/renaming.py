@@ -59,7 +59,7 @@ def check_prefixes(prefixes: list[str]) -> None:
         if second.startswith(first):
             raise click.UsageError(
                 f"the prefixes {excerpt(first)} and {excerpt(second)} overlap;"
-                " choose prefixes of which none begins with another"
+                " no prefix may begin with another"
             )
 
 

@@ -307,4 +307,4 @@ def test_an_oversized_line_is_skipped(load, counters):
 def test_a_line_that_never_ends_is_refused(load, monkeypatch):
     monkeypatch.setattr("counter_client.cli.access_logs.files.MAX_BYTES_WITHOUT_LINE_BREAK", 10**6)
     status, _, errors = load([log_line(), "\0" * 2 * 10**6])
-    assert (status, "access.log is not a log" in errors) == (1, True)
+    assert (status, "access.log has gigabytes without" in errors) == (1, True)
