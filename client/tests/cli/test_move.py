@@ -3,6 +3,7 @@
 import contextlib
 import random
 import secrets
+import socket
 from datetime import datetime, timedelta, timezone
 
 import pytest
@@ -253,6 +254,17 @@ def test_window_that_expires_meanwhile_holds_up_no_other(run, start, before_batc
     before_batch(lambda _number: wait_until(lambda: not read(node, "a/brief")))
     assert run("move", "--prefix", "a/", "b/", "--yes").stdout == "windows moved: 1\n"
     assert read(node) == {("b/plain", None): 5}
+
+
+def test_a_listed_node_that_hangs_stops_the_move(run, start):
+    """A node that has restarted empty may not know of the frozen peer that has the history."""
+    node = start()
+    node.increment("a", 3)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        servers = f"{node.servers[0]},127.0.0.1:{silent.getsockname()[1]}"
+        status, _, errors = run("move", "a", "b", "--servers", servers)
+    assert (status, "may have counts of OLD" in errors, node.count("a")) == (69, True, 3)
+    assert run("move", "a", "b", "--servers", servers).status == 0, "a retired address is no harm"
 
 
 def test_nodes_that_differ_in_keep_move_nothing(run, start):

@@ -18,7 +18,7 @@ from ..output import (
     show_progress,
     warn,
 )
-from .reading import Contents, Move, read_contents
+from .reading import Contents, Move, read_contents, require_responses
 from .renaming import Renaming, parse_renamings
 from .writing import find_rejection, send_moves, split_moves
 
@@ -62,6 +62,7 @@ def move(
     """
     renamings = parse_renamings(olds, new, is_prefix=is_prefix)
     with before_writing(NOTHING_MOVED):
+        require_responses(counters)
         contents = read_contents(counters, renamings)
         refuse_missing(renamings, contents)
         refuse_rejected(counters, contents.moves)
@@ -84,7 +85,7 @@ def move(
         )
 
     command = "counter delete --strict --prefix" if is_prefix else "counter delete --strict"
-    warn(f"OLD now counts 0; if nothing writes to it any more, you can remove it with `{command}`")
+    warn(f"OLD now counts 0; once no program or other move writes to it, use `{command}`")
     warn_of_unique_counters(contents)
 
 

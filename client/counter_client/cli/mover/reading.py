@@ -7,7 +7,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
-from ...errors import Refused
+from ...errors import MayHaveCounted, Refused, Unreachable
 from ...names import is_unique
 from ...transport.messages import Request
 from ...values import Row, Time
@@ -88,6 +88,17 @@ def read_contents(counters: BulkClient, renamings: list[Renaming]) -> Contents:
             rows = counters.rows(renaming.old, window=renaming.window, fresh=True, after=after)
             contents.add(renaming, rows)
     return contents
+
+
+def require_responses(counters: BulkClient) -> None:
+    """Raise `Unreachable` if a node in --servers accepts a connection, but does not respond.
+
+    A fresh read waits only for the nodes that the cluster knows, and a first node that has just
+    restarted may know none. An address that refuses connections may be that of a retired node.
+    """
+    for url, outcome in counters.transport.read_each_node(Request("GET", "/healthz"), None).items():
+        if isinstance(outcome, MayHaveCounted) and not outcome.status:
+            raise Unreachable(f"{url} does not respond, and may have counts of OLD: {outcome}")
 
 
 def require_permissions(counters: BulkClient, renamings: list[Renaming]) -> None:
