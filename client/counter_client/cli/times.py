@@ -6,11 +6,11 @@ from datetime import date, datetime, timedelta
 from typing import NamedTuple
 
 from ..months import MONTH, next_month
+from .windows import WIDTH
 
 RELATIVE_TIMES = ("today", "yesterday", "this-month", "last-month")
 
 DAY = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}")
-WIDTH = re.compile(r"[0-9]+(?P<unit>mo|[smhdw])")
 FORMATS_BY_UNIT = {
     "mo": "%Y-%m",
     "w": "%Y-%m-%d",

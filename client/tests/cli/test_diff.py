@@ -58,6 +58,12 @@ def test_rows_that_only_before_has_need_a_choice(diff):
         ("a@1d,2026-11-03T00:00:00Z,5", "a@1d,2026-11-03T15:00:00Z,7"),
         ("a@1d,2026-11-03T15:00:00Z,5", "a@1d,2026-11-03,7"),
         ("a@1mo,2026-11,5", "a@1mo,2026-11-30,7"),
+        ("a@1mo,2026-11-30,5", "a@1mo,2026-11-30T23:59:59-05:00,7"),
+        ("a@1mo,2026-11-14T09:30:00Z,1\na@1mo,2026-11-15T00:00:00Z,5", "a@1mo,2026-11-15T00:00Z,7"),
+        ("a@1mo,2026-11-01,1\na@1mo,2026-11-02,5\na@1mo,2026-10-01,1", "a@1mo,2026-11,7"),
+        ("a@3mo,2026-10-01,5", "a@3mo,2026-12,7"),
+        ("a@6h,2026-11-03T06:00:00Z,5", "a@6h,2026-11-03T10:00:00Z,7"),
+        ("a@2d,2026-11-02,5", "a@2d,2026-11-03,7"),
         ("a@1w,2026-11-02,5", "a@1w,2026-11-08,7"),
         ("a@1h,2026-11-03T10:00:00Z,5", "a@1h,2026-11-03T10:59:00Z,7"),
     ],
@@ -70,6 +76,21 @@ def test_a_correction_that_is_dated_differently_is_not_added_on_top(diff, kept, 
 def test_an_event_may_be_added_beside_those_that_are_kept(diff):
     result = diff(["a@1d,1796292000,5"], ["a@1d,1796292060,7"], "--missing", "keep")
     assert rows_of(result) == ["a@1d,1796292060,7"]
+
+
+@pytest.mark.parametrize(
+    "kept, added",
+    [("a@3mo,2026-07-01,5", "a@3mo,2026-10-01,7"), ("a@1w,2026-11-02,5", "a@1w,2026-11-09,7")],
+)
+def test_a_window_may_be_added_beside_those_that_are_kept(diff, kept, added):
+    assert rows_of(diff([kept], [added], "--missing", "keep")) == [added]
+
+
+def test_an_instant_is_not_corrected_at_a_date(diff):
+    """West of Greenwich, these two are different days."""
+    files = [HEADER, "a@1d,1796083200,100"], [HEADER, "a@1d,2026-12-01T00:00:00Z,90"]
+    rows = rows_of(diff(*files, "--missing", "zero"))
+    assert rows == ["a@1d,2026-12-01,90", "a@1d,1796083200,-100"]
 
 
 def test_an_event_at_midnight_stays_an_instant(diff):

@@ -21,8 +21,8 @@ ADVICE_BY_PROBLEM: dict[str, str] = {
 CORRECT_THE_FILE = "correct the file"
 IF_IMPORTED_BEFORE = "if you have imported this file before, import only the rejected rows instead"
 HOW_TO_CORRECT = (
-    "to correct an earlier import, run `counter diff IMPORTED.csv CORRECTED.csv`,"
-    " and import its output with --add --key NEW-NAME"
+    "to correct an earlier import, run `counter diff IMPORTED.csv CORRECTED.csv`, without any"
+    " skipped rows in IMPORTED.csv, and import its output with --add --key NEW-NAME"
 )
 ONE_ROW_PER_WINDOW = "--set needs one row for each window, dated at the window's start"
 

@@ -1,0 +1,95 @@
+"""The options of `counter diff`, and the order of its steps."""
+
+from typing import TextIO
+
+import click
+
+from ...names import is_unique
+from ..base import main
+from ..importer.files import CSV_FILE, read_file
+from ..importer.reading import Table
+from ..importer.totals import EXPORT_HEADER
+from ..output import (
+    ExitStatus,
+    excerpt,
+    exit_if_out_of_memory,
+    exit_on_local_error,
+    fail,
+    print_bytes,
+    warn,
+)
+from .formatting import format_row
+from .matching import RowKey, find_ambiguous_row, to_counts
+
+
+@main.command()
+@click.argument("before", type=CSV_FILE)
+@click.argument("after", type=CSV_FILE)
+@click.option(
+    "--missing",
+    type=click.Choice(["zero", "keep"]),
+    help="Whether the rows that only BEFORE has become 0, or stay as they are.",
+)
+def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
+    """Print AFTER minus BEFORE, as CSV that `import --add` loads.
+
+    To correct an import, give the imported file as BEFORE, and its replacement as AFTER. One of
+    them may be -, for standard input. This needs no node.
+    """
+    if before.name == after.name == "<stdin>":
+        raise click.UsageError("only one of the files can be -; save the other one first")
+
+    with exit_on_local_error(), exit_if_out_of_memory():
+        old_table, new_table = read_both(before, after)
+        unique_names = list_unique_counters(old_table, new_table)
+        old = to_counts(old_table, new_table, unique_names)
+        new = to_counts(new_table, old_table, unique_names)
+
+        absent = [key for key, count in old.items() if count and key not in new]
+        if absent and not missing:
+            fail(
+                ExitStatus.REFUSED,
+                f"rows that only BEFORE has: {len(absent):,}, such as {describe(absent[0])}",
+                "add --missing zero to subtract them, or --missing keep to leave them as they are",
+            )
+        if missing == "zero":
+            new.update(dict.fromkeys(absent, 0))
+        elif absent:
+            added = [key for key in new if key not in old]
+            if key := find_ambiguous_row(absent, added, new_table):
+                fail(
+                    ExitStatus.REFUSED,
+                    f"cannot tell which rows AFTER's {describe(key)} replaces, since BEFORE dates"
+                    " that counter's rows in another way",
+                    "date the rows alike in both files",
+                )
+
+        changed = sorted(key for key, count in new.items() if count != old.get(key, 0))
+        lines = [format_row(*key, new[key] - old.get(key, 0)) for key in changed]
+        print_bytes("".join([f"{EXPORT_HEADER}\n", *lines]).encode())
+        warn(f"rows that differ: {len(changed):,}")
+
+
+def read_both(before: TextIO, after: TextIO) -> tuple[Table, Table]:
+    """Return the contents of both files, or exit if they are unclear."""
+    old, new = read_file(before, label="BEFORE: "), read_file(after, label="AFTER: ")
+    # The output has only Unix times for these rows, so `import` could not refuse them any more.
+    if new.midnights.are_ambiguous and not old.midnights.first_event_line:
+        fail(ExitStatus.REFUSED, f"AFTER: {new.midnights.describe_ambiguity()}")
+    return old, new
+
+
+def list_unique_counters(*tables: Table) -> set[str]:
+    """Return the names of the unique counters, and warn that they are left out."""
+    names = {name for table in tables for name, _start in table.amounts}
+    unique_names = set(filter(is_unique, names))
+    if unique_names:
+        warn(
+            f"unique counters left out, since CSV lacks their members: {len(unique_names):,},"
+            f" such as {excerpt(min(unique_names))}"
+        )
+    return unique_names
+
+
+def describe(key: RowKey) -> str:
+    return excerpt(",".join(filter(None, key)))

@@ -1,0 +1,38 @@
+"""Writes the rows of `counter diff` so that `import` reads them as they were meant."""
+
+import contextlib
+import re
+from functools import lru_cache
+
+from ...transport.results import parse_time
+from ..output import ExitStatus, excerpt, fail
+
+CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
+# Where an export inserts an apostrophe, so that a spreadsheet does not run a name as a formula.
+BEFORE_FORMULA = re.compile(r"""(?<![^,;])(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])""")
+# The names that an export puts in quotes, because `import` could otherwise misread them.
+NEEDS_QUOTES = re.compile('.*[,"]|[ \ufeff]|.* $|(grand )?(totals?|sum|all)([ :]|$)', re.IGNORECASE)
+
+
+def format_row(name: str, time: str, amount: int) -> str:
+    """Return a line of CSV, or exit if it could drive a terminal."""
+    return f"{format_cell(name)},{format_time(time)},{amount}\n"
+
+
+@lru_cache(maxsize=16_384)
+def format_time(time: str) -> str:
+    """Return an instant as Unix time, since `import` could take one at midnight for a date."""
+    if time.endswith("Z"):
+        with contextlib.suppress(ValueError):  # `import` will list a row with an invalid time.
+            return str(int(parse_time(time).timestamp()))
+    return format_cell(time)
+
+
+@lru_cache(maxsize=16_384)
+def format_cell(text: str) -> str:
+    """Return text as an export would."""
+    if CONTROL_CHARACTER.search(text):
+        problem = f"'{excerpt(text)}' has a control character, which no node accepts"
+        fail(ExitStatus.REFUSED, f"{problem}; remove its rows from both files")
+    cell = BEFORE_FORMULA.sub("'", text)
+    return '"{}"'.format(cell.replace('"', '""')) if NEEDS_QUOTES.match(cell) else cell
