@@ -34,7 +34,10 @@ def check(name: str, meta: Meta, config: Config) -> None:
 
     if (meta.cluster, zone) != (config.cluster, config.time_zone):
         options = f"--cluster {meta.cluster} --time-zone {zone}"
-        raise ConfigError(f"{name} was written with {options}; use those, or another file")
+        advice = "use those, or another file"
+        if not meta.are_options_binding:
+            advice += "; if they are a mistake, start the file's node with --peers to change them"
+        raise ConfigError(f"{name} was written with {options}; {advice}")
 
 
 def check_at_startup(path: str, meta: Meta, config: Config) -> None:
