@@ -22,31 +22,38 @@ const ESCAPED_CHARACTERS = [
 // Each slash that may be an escape doubles the number of requests, so only the last few are tried.
 const MAX_ESCAPED_SLASHES = 3;
 
+// The filter of the latest search, if it found nothing. The page repeats that search on every poll,
+// so the repeats skip the many spellings of its slashes.
+let unmatchedFilter = null;
+
 /**
  * Return {groups, hasMore}, with a group for each first segment and width that a filter finds.
  * Throws ApiError.
  */
 export async function loadGroups(get, filter, limit) {
+  if (filter !== unmatchedFilter) unmatchedFilter = null;
+
   const searches = [];
-  for (const patterns of listSearches(filter)) {
+  for (const patterns of listSearches(filter, {isRepeat: unmatchedFilter !== null})) {
     const search = await runSearch(get, patterns, limit);
     if (search.groups.length > 0) return search;
     searches.push(search);
   }
 
+  unmatchedFilter = filter;
   const [asTyped] = searches;
   if (asTyped.refusal) throw asTyped.refusal;
   return asTyped;
 }
 
 /** Return the searches for a filter, with the most literal one first. Each is a list of patterns. */
-function listSearches(filter) {
+function listSearches(filter, {isRepeat}) {
   const [text, suffix = ""] = filter.split(BEFORE_SUFFIX);
   const ending = suffix || (text.endsWith("*") ? "" : "*");
   const spellings = new Set(ESCAPED_CHARACTERS.map(set => text.replace(set, percentEncode)));
   const patterns = [...spellings].map(spelling => spelling + ending);
 
-  const searches = [patterns, patterns.flatMap(escapeSlashes)];
+  const searches = isRepeat ? [patterns] : [patterns, patterns.flatMap(escapeSlashes)];
   if (patterns[0].startsWith("*")) return searches;
   return searches.flatMap(search => [search, search.map(pattern => `*/${pattern}`)]);
 }

@@ -229,6 +229,28 @@ def test_filter_says_that_no_spelling_of_a_long_name_exists(page, node, typed):
     assert page.read(".message") == f"No name starts with “{typed}”."
 
 
+LIST_PATTERNS = """
+return performance.getEntriesByType("resource")
+  .map(({name}) => new URL(name).searchParams.get("match"))
+  .filter(Boolean);
+"""
+
+
+def test_filter_without_a_match_polls_without_respelling_its_slashes(page, node):
+    page.open(node, f"filter={quote('blog/2026/01/né x')}")
+    page.browser.execute_script("performance.clearResourceTimings()")
+    wait_until(lambda: len(page.browser.execute_script(LIST_PATTERNS)) >= 8)
+    assert set(page.browser.execute_script(LIST_PATTERNS)) == {
+        "blog/2026/01/né x*",
+        "blog/2026/01/n%C3%A9%20x*",
+        "*/blog/2026/01/né x*",
+        "*/blog/2026/01/n%C3%A9%20x*",
+    }
+
+    node.post("/increments", json={"views/blog/2026/01/n%C3%A9%20x@1d": 7})
+    page.wait_for(".total", "7")
+
+
 def test_names_that_begin_with_a_slash_have_a_title(page, node):
     node.post("/increments", json={"/home": 1, "/about": 2})
     page.open(node)
