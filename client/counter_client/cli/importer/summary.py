@@ -63,6 +63,12 @@ class Summary:
             self.outcomes[Outcome.SKIPPED] += len(rejections)
             self.skipped |= rejections
 
+    @property
+    def failure_status(self) -> ExitStatus:
+        """The exit status of an import that fails now. REFUSED means that nothing has counted."""
+        has_counted = self.outcomes[Outcome.IMPORTED] > 0
+        return ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED
+
     def advise_on_stop(self, remedy: str) -> str:
         """Return the last line of an import that stops now. `remedy` says how to finish it."""
         return f"stopped after {self.outcomes.total():,} rows; to finish, {remedy}"
@@ -84,7 +90,7 @@ def report(summary: Summary, rerun: str, *, replace: bool, skip_rejected: bool) 
 
     if outcomes[Outcome.ADDED_OR_SKIPPED_EARLIER]:
         if not skip_rejected:
-            fail(ExitStatus.REFUSED, SKIPPED_EARLIER)
+            fail(summary.failure_status, SKIPPED_EARLIER)
         warn(SKIPPED_EARLIER)
     elif outcomes[Outcome.ADDED_EARLIER] and not outcomes[Outcome.IMPORTED]:
         warn(ADDED_EARLIER)
@@ -99,5 +105,4 @@ def report_erased_counters(summary: Summary) -> None:
         f" of {len(summary.earlier_names):,}"
     )
     if len(names) > len(summary.earlier_names) / 2:
-        has_counted = summary.outcomes[Outcome.IMPORTED]
-        fail(ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED, *HOW_TO_START_OVER)
+        fail(summary.failure_status, *HOW_TO_START_OVER)

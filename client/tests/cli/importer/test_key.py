@@ -4,8 +4,9 @@ import re
 import signal
 
 import pytest
-from counter_client import Counters, MayHaveCounted, NotSafeYet
+from counter_client import Counters, MayHaveCounted, NotSafeYet, Row
 from counter_client.testing import run_node
+from counter_client.values import Reason
 from import_options import add, advised
 from log_lines import day
 
@@ -189,6 +190,22 @@ def test_a_rerun_names_a_deleted_counter_that_its_next_batch_recreates(run, load
     stop_import(load, monkeypatch, lose_response, options=add(), lines=lines)
     run("delete", "shop/x@1d")
     assert "shop/x@1d: reset or deleted" in load(*lines, options=add()).stderr
+
+
+def test_a_rerun_that_fails_after_adding_rows_does_not_exit_with_1(run, load, monkeypatch):
+    """The first run has skipped a row that the rerun would add, but cannot any more."""
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            "counter_client.cli.importer.command.find_rejections",
+            lambda *_, **__: {Row("shop/0007", None, 1): Reason("the node is full")},
+        )
+        patch.setattr(
+            "counter_client.cli.importer.writing.check_batch",
+            lambda *_, **__: [(Row("shop/0007", None, 1), Reason("the node is full"))],
+        )
+        stop_import(load, monkeypatch, lose_response, options=[*add(), "--skip-rejected"])
+    status, output, _ = load(*LINES, options=add())
+    assert (status, output.splitlines()[0]) == (75, "rows imported: 500")
 
 
 def test_a_key_that_cannot_be_bound_safely_imports_nothing(run, load, monkeypatch):
