@@ -33,6 +33,13 @@ def read(counters, prefix=""):
     return {(name, at): count for name, at, count in counters.rows(prefix) if count}
 
 
+@pytest.fixture(scope="module")
+def shared_node():
+    """A node for this file alone, since its tests compare everything under short prefixes."""
+    with run_node() as url:
+        yield url
+
+
 @pytest.fixture
 def start(run, connect, monkeypatch, tmp_path):
     """A function that starts a node, or one more in the same cluster, and returns its client.

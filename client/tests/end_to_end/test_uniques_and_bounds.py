@@ -70,7 +70,7 @@ def test_the_command_names_the_limit_that_a_batch_hits(run):
 def test_an_export_says_that_it_lacks_the_members(run, tmp_path):
     run("batch", '{"lacks/a": 5, "lacks/b@12mo:unique": "alice"}')
     export = run("export", "lacks/")
-    assert "a backup has those" in export.stderr
+    assert "use a backup" in export.stderr
     (file := tmp_path / "export.csv").write_text(export.stdout.replace("lacks/", "rest/"))
     assert "a unique counter takes a member" in run("import", file).stderr
     assert run("import", file, "--skip-rejected").status == 0
