@@ -67,9 +67,14 @@ class RecordingTransport(Transport):
         super().__init__(*args, **kwargs)
         self.last_ids: dict[str, str] = {}  # The id of the last write, by writer id.
         self.written_name: str | None = None  # A plain name that the token may read and write.
+        self.retried_keys: set[str] = set()  # Those whose replay may be of our own failed attempt.
 
     def write(self, request: Request, **options: Any) -> Response:
-        response = super().write(request, **options)
+        try:
+            response = super().write(request, **options)
+        finally:
+            if request.may_have_counted and request.key:
+                self.retried_keys.add(request.key.text)
         self._remember(response.fields)
         return response
 

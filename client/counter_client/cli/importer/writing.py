@@ -12,6 +12,7 @@ from ...client import Counters
 from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Row
+from ..bulk import BulkClient
 from ..output import advise_retry, show_progress
 from ..transfer import check_batch, send_batch
 from .key import ImportKey
@@ -34,7 +35,7 @@ def set_batches(counters: Counters, row_batches: list[list[AnyRow]], remedy: str
 
 
 def add_batches(
-    counters: Counters,
+    counters: BulkClient,
     row_batches: list[list[AnyRow]],
     key: ImportKey,
     *,
@@ -64,8 +65,11 @@ def add_batches(
                     missing = find_missing_counters(counters, names)
                     if names and missing == names and not has_seen_counts:
                         fail_if_all_counters_are_missing(counters, row_batches)
+                    # This run's own retry is replayed too. Taking its counters for the earlier
+                    # run's would hide that most of those are gone.
+                    is_retry = key.for_batch(index) in counters.transport.retried_keys
                     # A row that the earlier run may have skipped need never have had a counter.
-                    if outcome is Outcome.ADDED_EARLIER:
+                    if outcome is Outcome.ADDED_EARLIER and (missing or not is_retry):
                         summary.earlier_names |= names
                         summary.erased_names |= missing
                 has_seen_counts |= bool(names)

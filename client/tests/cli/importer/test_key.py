@@ -6,6 +6,7 @@ import signal
 import pytest
 from counter_client import Counters, MayHaveCounted, NotSafeYet, Row
 from counter_client.testing import run_node
+from counter_client.transport.node import Node
 from counter_client.values import Reason
 from import_options import add, advised
 from log_lines import day
@@ -183,6 +184,25 @@ def test_a_rerun_fails_if_traffic_has_recreated_one_of_the_deleted_counters(run,
     run("delete", "--prefix", "shop/", "--yes")
     assert load(*LINES, options=add("again")).status == 0
     assert run("sum").stdout == "2500\n"
+
+
+def test_a_rerun_does_not_take_its_own_retries_for_the_earlier_run(run, load, monkeypatch):
+    """Their counters exist, and would hide that nearly all of the earlier run's are gone."""
+    lines = [f"shop/{number:04},1" for number in range(4500)]
+    stop_import(load, monkeypatch, lose_response, options=add(), lines=lines)
+    run("delete", "--prefix", "shop/", "--yes")
+    run("incr", "shop/0007")
+    send = Node.send
+
+    def lose_first_response(node, request, *arguments):
+        response = send(node, request, *arguments)
+        if request.key and request.is_large_write and not response.is_replay:
+            lose_response()
+        return response
+
+    monkeypatch.setattr(Node, "send", lose_first_response)
+    status, _, errors = load(*lines, options=add())
+    assert (status != 0, "1,999 of 2,000" in errors) == (True, True)
 
 
 def test_a_rerun_names_a_deleted_counter_that_its_next_batch_recreates(run, load, monkeypatch):
