@@ -22,16 +22,16 @@ def respell_window(name: str) -> str:
     return f"{base_name}@{suffix}"
 
 
-def is_window_start(name: str, time: str) -> bool:
-    """Return whether a date or an instant in UTC is plainly the start of a counter's window.
+def is_window_start(width: str, time: str) -> bool:
+    """Return whether a date or an instant in UTC is the start of a window of a width like "1d".
 
     Days, weeks and months begin at dates, and shorter windows at instants. Nodes number the windows
     of each width from 1970 on.
     """
-    width = WIDTH.fullmatch(name.partition("@")[2])
-    if not width:
+    parts = WIDTH.fullmatch(width)
+    if not parts:
         return False
-    size, unit = int(width["size"]), width["unit"]
+    size, unit = int(parts["size"]), parts["unit"]
     try:
         if unit not in CALENDAR_UNITS:
             length_s = size * UNIT_SECONDS[unit]

@@ -55,7 +55,7 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
         if missing == "zero":
             new.update(dict.fromkeys(absent, 0))
         elif absent:
-            added = [key for key in new if key not in old]
+            added = new.keys() - old.keys()
             if key := find_ambiguous_row(absent, added, new_table):
                 fail(
                     ExitStatus.REFUSED,

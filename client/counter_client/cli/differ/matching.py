@@ -1,6 +1,7 @@
 """Decides which rows of the two files of `counter diff` correspond."""
 
 from collections import defaultdict
+from string import digits
 
 from ...months import MONTH
 from ..importer.cells import Start
@@ -32,7 +33,7 @@ def to_counts(table: Table, other: Table, skipped_names: set[str]) -> Counts:
     return counts
 
 
-def find_ambiguous_row(kept: list[RowKey], added: list[RowKey], after: Table) -> RowKey | None:
+def find_ambiguous_row(kept: list[RowKey], added: set[RowKey], after: Table) -> RowKey | None:
     """Return a row of AFTER that may be meant to replace rows that only BEFORE has, if any.
 
     An export dates November's sum at the 1st. A correction that dates it at the 30th matches no
@@ -46,7 +47,10 @@ def find_ambiguous_row(kept: list[RowKey], added: list[RowKey], after: Table) ->
     for name, time in kept:
         if name in names:
             kept_styles[name].add(style_of(name, time))
-    for name, time in added:
+            # AFTER may have this very instant, which stands for a date there.
+            if (name, after.midnights.dates.get(time)) in added:
+                return name, after.midnights.dates[time]
+    for name, time in sorted(added):
         if name in kept_styles and style_of(name, time) not in kept_styles[name]:
             return name, time
 
@@ -55,6 +59,8 @@ def find_ambiguous_row(kept: list[RowKey], added: list[RowKey], after: Table) ->
     return next((key for key in keys if key in kept_months), None)
 
 
-def style_of(name: str, time: str) -> tuple[bool, bool]:
-    """Return whether a row's time is an instant, and whether it is the start of a window."""
-    return time.endswith("Z"), is_window_start(name, time)
+def style_of(name: str, time: str) -> tuple[bool, bool, bool]:
+    """Return whether a time is an instant, starts a window, and starts a unit such as a month."""
+    _base_name, _, width = name.partition("@")
+    one_unit = f"1{width.lstrip(digits)}"
+    return time.endswith("Z"), is_window_start(width, time), is_window_start(one_unit, time)
