@@ -27,6 +27,7 @@ from .totals import TotalFinder
 MAX_LINES = 10_000_000
 MAX_ROW_LENGTH = 128 * 1024
 MAX_TITLE_LINES = 100
+MAX_SEPARATORS_IN_TEXT = 100  # This bounds the search for a row that a stray quote has swallowed.
 
 
 @dataclass
@@ -178,23 +179,33 @@ def refuse_padding(name: str, cells: list[str], text: str) -> None:
 def refuse_stray_quote(
     cells: list[str], row_lines: list[str], separator: str, parse_row: Callable[[list[str]], Record]
 ) -> None:
-    """Raise ValueError if a row's first and last lines would both be rows, but for the quotes.
+    """Raise ValueError if a row's last line and an earlier one would be rows, but for the quotes.
 
     By default, sqlite3 quotes nothing. So a text that begins with a quote swallows the later rows.
     """
+
+    def is_row(values: list[str]) -> bool:
+        try:
+            parse_row(values)
+        except ValueError:
+            return False
+        return True
+
     column = next(index for index, cell in enumerate(cells) if "\n" in cell)
-    first, last = (line.rstrip("\n").split(separator) for line in (row_lines[0], row_lines[-1]))
-    # Any extra separators on the first line belong to the text that begins with the quote.
-    del first[column : column + max(0, len(first) - len(cells))]
-    try:
-        parse_row(first)
-        parse_row(last)
-    except ValueError:
+    opening, *middle, closing = (line.split(separator) for line in cells[column].split("\n"))
+    # A swallowed last row has its own values for the columns before this one.
+    if len(closing) <= column or not is_row(row_lines[-1].rstrip("\n").split(separator)):
         return
-    raise ValueError(
-        "this line looks like a row, but a quote on an earlier line makes it part of a cell;"
-        " remove the columns other than name, start and count"
-    )
+
+    # The text that begins with the quote may have separators, and so may a text in a later column.
+    width = len(cells) - column
+    shifts = range(min(max(0, len(opening) - width), MAX_SEPARATORS_IN_TEXT) + 1)
+    first_lines = (cells[:column] + opening[shift : shift + width] for shift in shifts)
+    if any(map(is_row, chain(first_lines, middle))):
+        raise ValueError(
+            "this line looks like a row, but a quote on an earlier line makes it part of a cell;"
+            " remove the columns other than name, start and count"
+        )
 
 
 def describe_unknown_header(line: str) -> str:
