@@ -46,12 +46,14 @@ class Summary:
         skipped: The skipped rows, and why the nodes rejected them.
         earlier_names: The counters to which an earlier run has added.
         erased_names: Those of them that did not exist when this run came to their rows.
+        retried_names: The counters of batches that either the earlier run or this one has added.
     """
 
     outcomes: Counter[Outcome] = field(default_factory=Counter)
     skipped: Rejections = field(default_factory=dict)
     earlier_names: set[str] = field(default_factory=set)
     erased_names: set[str] = field(default_factory=set)
+    retried_names: set[str] = field(default_factory=set)
 
     def record(self, outcome: Outcome, row_count: int, rejections: Rejections) -> None:
         """Record the outcome of a batch. `row_count` includes its rejected rows."""
@@ -62,6 +64,20 @@ class Summary:
             self.outcomes[outcome] += row_count - len(rejections)
             self.outcomes[Outcome.SKIPPED] += len(rejections)
             self.skipped |= rejections
+
+    def record_replay(self, names: set[str], missing: set[str], *, is_retry: bool) -> None:
+        """Record the counters of a replayed batch, and those of them that do not exist.
+
+        A node also replays this run's own retry. Taking its counters for the earlier run's would
+        hide that most of those are gone. So they count only once a later batch proves to be the
+        earlier run's, which has sent its batches in the same order.
+        """
+        if is_retry and not missing:
+            self.retried_names |= names
+        else:
+            self.earlier_names |= names | self.retried_names
+            self.erased_names |= missing
+            self.retried_names.clear()
 
     @property
     def failure_status(self) -> ExitStatus:

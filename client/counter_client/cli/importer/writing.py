@@ -65,13 +65,10 @@ def add_batches(
                     missing = find_missing_counters(counters, names)
                     if names and missing == names and not has_seen_counts:
                         fail_if_all_counters_are_missing(counters, row_batches)
-                    # This run's own retry is replayed too. Taking its counters for the earlier
-                    # run's would hide that most of those are gone.
-                    is_retry = key.for_batch(index) in counters.transport.retried_keys
                     # A row that the earlier run may have skipped need never have had a counter.
-                    if outcome is Outcome.ADDED_EARLIER and (missing or not is_retry):
-                        summary.earlier_names |= names
-                        summary.erased_names |= missing
+                    if outcome is Outcome.ADDED_EARLIER:
+                        is_retry = key.for_batch(index) in counters.transport.retried_keys
+                        summary.record_replay(names, missing, is_retry=is_retry)
                 has_seen_counts |= bool(names)
             summary.record(outcome, len(batch), rejections)
             advance(len(batch))

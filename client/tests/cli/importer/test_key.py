@@ -205,6 +205,23 @@ def test_a_rerun_does_not_take_its_own_retries_for_the_earlier_run(run, load, mo
     assert (status != 0, "1,999 of 2,000" in errors) == (True, True)
 
 
+def test_a_retried_batch_is_the_earlier_runs_if_a_later_one_is(run, load, monkeypatch):
+    lines = [*LINES[:1000], "trial,1"]
+    load(*lines, options=add())
+    run("delete", "trial")
+    send = Node.send
+
+    def lose_first_response(node, request, *arguments):
+        response = send(node, request, *arguments)
+        if request.key and request.is_large_write and not request.may_have_counted:
+            lose_response()
+        return response
+
+    monkeypatch.setattr(Node, "send", lose_first_response)
+    status, _, errors = load(*lines, options=add())
+    assert (status, "1 of 1,001" in errors) == (0, True)
+
+
 def test_a_rerun_names_a_deleted_counter_that_its_next_batch_recreates(run, load, monkeypatch):
     lines = [*LINES[:1999], f"shop/x@1d,{day(2)},1", f"shop/x@1d,{day(1)},1"]
     stop_import(load, monkeypatch, lose_response, options=add(), lines=lines)
