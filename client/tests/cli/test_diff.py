@@ -82,7 +82,11 @@ def test_an_event_may_be_added_beside_those_that_are_kept(diff):
 
 @pytest.mark.parametrize(
     "kept, added",
-    [("a@3mo,2026-07-01,5", "a@3mo,2026-10-01,7"), ("a@1w,2026-11-02,5", "a@1w,2026-11-09,7")],
+    [
+        ("a@3mo,2026-07-01,5", "a@3mo,2026-10-01,7"),
+        ("a@1w,2026-11-02,5", "a@1w,2026-11-09,7"),
+        ("a@3mo,2026-11-28,5", "a@3mo,2026-12-01,7"),
+    ],
 )
 def test_a_window_may_be_added_beside_those_that_are_kept(diff, kept, added):
     assert rows_of(diff([kept], [added], "--missing", "keep")) == [added]

@@ -46,7 +46,10 @@ def find_ambiguous_row(kept: list[RowKey], added: set[RowKey], after: Table) -> 
     kept_styles = defaultdict(set)
     for name, time in kept:
         if name in names:
-            kept_styles[name].add(style_of(name, time))
+            is_instant, starts_window, starts_unit = style_of(name, time)
+            kept_styles[name].add((is_instant, starts_window, starts_unit))
+            # Among rows that are dated anywhere in a month, one may also fall on its first day.
+            kept_styles[name].add((is_instant, starts_window, True))
             # AFTER may have this very instant, which stands for a date there.
             if (name, after.midnights.dates.get(time)) in added:
                 return name, after.midnights.dates[time]

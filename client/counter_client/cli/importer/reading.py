@@ -197,9 +197,11 @@ def refuse_stray_quote(
     if len(closing) <= column or not is_row(row_lines[-1].rstrip("\n").split(separator)):
         return
 
-    # The text that begins with the quote may have separators, and so may a text in a later column.
+    # The text that begins with the quote may have separators. So may a text in a later column, but
+    # trying that for the first column would find a name and a count in too many ordinary sentences.
     width = len(cells) - column
-    shifts = range(min(max(0, len(opening) - width), MAX_SEPARATORS_IN_TEXT) + 1)
+    extra = max(0, len(opening) - width)
+    shifts = range(extra, -1, -1)[: MAX_SEPARATORS_IN_TEXT if column else 1]
     first_lines = (cells[:column] + opening[shift : shift + width] for shift in shifts)
     if any(map(is_row, chain(first_lines, middle))):
         raise ValueError(
