@@ -6,7 +6,6 @@ counted in the same windows, before or during the correction.
 The command asks no node, so it knows neither the time zone nor where windows begin. It compares the
 rows by their names and times, as `import` would send them.
 
-    command.py     The options, and the order of the steps.
-    matching.py    Decides which rows of the two files correspond.
-    formatting.py  Writes a row so that `import` reads it as it was meant.
+    command.py   The options, and the order of the steps.
+    matching.py  Decides which rows of the two files correspond.
 """

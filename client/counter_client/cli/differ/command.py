@@ -6,9 +6,10 @@ import click
 
 from ...names import is_unique
 from ..base import main
-from ..importer.files import CSV_FILE, read_file
-from ..importer.reading import Table
-from ..importer.totals import EXPORT_HEADER
+from ..csv_format.files import CSV_FILE, read_file
+from ..csv_format.formatting import format_row
+from ..csv_format.reading import Table
+from ..csv_format.totals import EXPORT_HEADER
 from ..output import (
     ExitStatus,
     excerpt,
@@ -18,7 +19,6 @@ from ..output import (
     print_bytes,
     warn,
 )
-from .formatting import format_row
 from .matching import RowKey, find_ambiguous_row, to_counts
 
 

@@ -4,8 +4,8 @@ from collections import defaultdict
 from string import digits
 
 from ...months import MONTH
-from ..importer.cells import Start
-from ..importer.reading import Table
+from ..csv_format.cells import Start
+from ..csv_format.reading import Table
 from ..windows import CALENDAR_UNITS, is_window_start
 
 RowKey = tuple[str, str]  # A counter's name, and a date, an instant in UTC or "".

@@ -10,11 +10,11 @@ from ...errors import Refused
 from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...problems import Problem
 from ...values import AnyRow, Reason, Row
+from ..csv_format.midnights import Midnights
 from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
 from ..transfer import check_batch
 from ..windows import CALENDAR_UNITS
 from .key import ImportKey
-from .midnights import Midnights
 from .rejections import HOW_TO_CORRECT, Rejections
 
 Window = tuple[str, datetime]  # A counter's name, and the start of one of its windows.

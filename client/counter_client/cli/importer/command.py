@@ -24,6 +24,8 @@ from ...problems import Problem
 from ...values import Row, batches
 from ..base import main
 from ..bulk import BulkClient, BulkCommand, before_writing, confirm_writes
+from ..csv_format.files import CSV_FILE, read_file
+from ..csv_format.midnights import Midnights
 from ..output import NOTHING_IMPORTED, advise_retry, show_progress, warn
 from .checking import (
     fail_because_counters_exist,
@@ -31,9 +33,7 @@ from .checking import (
     find_existing_counters,
     find_rejections,
 )
-from .files import CSV_FILE, read_file
 from .key import DEFAULT_TTL_S, bind_key, check_key, create_key
-from .midnights import Midnights
 from .rejections import (
     HOW_TO_CORRECT,
     Rejections,

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 from counter_client import Row
-from counter_client.cli.importer.cells import parse_count
-from counter_client.cli.importer.layout import BadFile
-from counter_client.cli.importer.reading import read_lines, read_table
+from counter_client.cli.csv_format.cells import parse_count
+from counter_client.cli.csv_format.layout import BadFile
+from counter_client.cli.csv_format.reading import read_lines, read_table
 
 ROWS = [Row("home@1d", "2026-12-03", 1200), Row("café@1d", "2026-12-04", 35)]
 
@@ -242,7 +242,7 @@ def test_an_export_has_no_totals(label):
     ids=["line", "row", "rows", "empty rows"],
 )
 def test_endless_input_is_refused(monkeypatch, first, rest, cause):
-    monkeypatch.setattr("counter_client.cli.importer.reading.MAX_LINES", 100_000)
+    monkeypatch.setattr("counter_client.cli.csv_format.reading.MAX_LINES", 100_000)
     pieces = itertools.chain([first], itertools.repeat(rest))
     assert cause in refuse(SimpleNamespace(readline=lambda _limit: next(pieces)))
 
@@ -255,7 +255,7 @@ def test_an_error_quotes_a_short_escaped_excerpt(template):
 
 def test_a_file_that_exhausts_the_memory_gets_a_short_refusal(load, monkeypatch):
     monkeypatch.setattr(
-        "counter_client.cli.importer.reading.Table.take_rows", Mock(side_effect=MemoryError)
+        "counter_client.cli.csv_format.reading.Table.take_rows", Mock(side_effect=MemoryError)
     )
     status, _, errors = load("a,1")
     assert (status, "does not fit in this machine's memory" in errors) == (1, True)
