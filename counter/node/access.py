@@ -91,6 +91,10 @@ class Tokens:
             raise Rejected(Reason.TOKEN_MISSING, detail)
         return grant
 
+    def in_force(self) -> set[str]:
+        """Return the tokens that authenticate() accepts."""
+        return {line.token for line in self._lines} - {EVERYONE}
+
     def reload(self) -> None:
         """Read the file. If it cannot be used, raise ConfigError.
 

@@ -8,6 +8,7 @@
 access.py turns the lines into the permissions of each caller.
 """
 
+import difflib
 import re
 from dataclasses import dataclass
 from itertools import takewhile
@@ -21,6 +22,8 @@ EVERYONE = "-"  # In place of a token, this grants a permission to all callers.
 ALL_COUNTERS = ""  # Every name starts with the empty prefix.
 # Within a line, a comment needs white space around its #, because #tag and c#/ are valid prefixes.
 COMMENT = re.compile(r"^\s*#.*|\s#(\s.*|$)")
+MIN_SIMILARITY = 0.75  # between a misspelled permission and a real one, as of "raed" and "read"
+MIN_RANDOM_TOKEN_LENGTH = 16  # Few words of an error message are this long.
 
 
 @dataclass(frozen=True)
@@ -65,10 +68,13 @@ def find_removed(tokens: set[str], text: str) -> set[str]:
 
     A file that is empty or cut off, as while it is being written, shows no removal. Neither does a
     file with other contents, such as a client's bare token or the error of a failed download. So
-    the text counts as a token file only if it has a valid line, or lists one of `tokens`.
+    the text counts as a token file only if one of its lines is valid, is nearly valid, or lists one
+    of `tokens`.
     """
     lines = _split_words(text)
-    is_token_file = any(_is_valid(words) or _lists_any(tokens, words) for words in lines)
+    is_token_file = any(
+        _is_valid(words) or _is_nearly_valid(words) or _lists_any(tokens, words) for words in lines
+    )
     if not is_token_file or (not text.endswith("\n") and _is_unfinished(lines[-1])):
         return set()
 
@@ -86,6 +92,19 @@ def find_removed(tokens: set[str], text: str) -> set[str]:
 def _split_words(text: str) -> list[list[str]]:
     """Return the words of each line, without its comment."""
     return [COMMENT.sub("", line).split() for line in text.splitlines()]
+
+
+def _is_nearly_valid(words: list[str]) -> bool:
+    """Return whether a line has nearly a permission, a long token, and at most a prefix after it.
+
+    Each condition is needed to rule out errors such as "read /run/secrets/tokens: access denied".
+    """
+    before_comment, _, _ = " ".join(words).partition("#")
+    match before_comment.split():
+        case [first, token] | [first, token, _] if len(token) >= MIN_RANDOM_TOKEN_LENGTH:
+            similar = difflib.get_close_matches(first.lower(), PERMISSIONS, cutoff=MIN_SIMILARITY)
+            return bool(similar)
+    return False
 
 
 def _lists_any(tokens: set[str], words: list[str]) -> bool:
