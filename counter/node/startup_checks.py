@@ -6,11 +6,12 @@ check take the same options. A nightly backup must not stop over an option that 
 
 import re
 import sqlite3
+from collections.abc import Mapping
 from contextlib import closing
 
 import requests
 
-from counter.config import Config
+from counter.config import VARIABLE_PREFIX, Config, to_flag
 from counter.errors import ConfigError
 from counter.model.windows import is_machine_zone
 from counter.process import preflight
@@ -20,6 +21,31 @@ from counter.process.addresses import is_loopback
 # occupy its worker for good, and stop all pushes to that peer.
 MIN_REQUESTS_VERSION = (2, 29)
 MIN_SQLITE_VERSION = (3, 27)  # Backups need VACUUM INTO.
+
+# The usual slips that lose, miscount or expose counts, each with the variable that was meant. Other
+# unknown variables get only a warning, because they may belong to the operator's own scripts.
+MISTYPED_VARIABLES = {
+    "COUNTER_DATA_DIR": "COUNTER_DATA",
+    "COUNTER_DATA_FILE": "COUNTER_DATA",
+    "COUNTER_DATA_PATH": "COUNTER_DATA",
+    "COUNTER_PEER": "COUNTER_PEERS",
+    "COUNTER_TIMEZONE": "COUNTER_TIME_ZONE",
+    "COUNTER_TOKENS_FILE": "COUNTER_TOKEN_FILE",
+}
+
+
+def check_variables(environment: Mapping[str, str], arguments: list[str]) -> None:
+    """Raise ConfigError if a mistyped variable has a value, and the real option is not given."""
+    flags = {argument.partition("=")[0] for argument in arguments}
+    for mistyped, real in MISTYPED_VARIABLES.items():
+        is_given = (
+            real in environment or to_flag(real.removeprefix(VARIABLE_PREFIX).lower()) in flags
+        )
+        if environment.get(mistyped) and not is_given:
+            raise ConfigError(
+                f"{mistyped} is not an option, and would have no effect; set {real} instead,"
+                f" or unset {mistyped} if it is meant for another program"
+            )
 
 
 def check(config: Config) -> None:

@@ -133,3 +133,39 @@ def test_a_file_that_was_written_with_the_zone_of_the_machine_does_not_take_the_
     recovery.check_restore(parse_arguments(["--data", f"{data}2", "--time-zone", "UTC"]), data)
     with run_node(data=data, time_zone="UTC") as new:
         assert new.count("orders") == 1
+
+
+SLIPS = [
+    ("COUNTER_DATA_FILE", "COUNTER_DATA", "counts.db"),
+    ("COUNTER_DATA_PATH", "COUNTER_DATA", "counts.db"),
+    ("COUNTER_DATA_DIR", "COUNTER_DATA", "counts.db"),
+    ("COUNTER_PEER", "COUNTER_PEERS", "127.0.0.1:8081"),
+    ("COUNTER_TIMEZONE", "COUNTER_TIME_ZONE", "UTC"),
+    ("COUNTER_TOKENS_FILE", "COUNTER_TOKEN_FILE", "tokens"),
+]
+
+
+@pytest.mark.parametrize("mistyped, real, value", SLIPS)
+def test_a_mistyped_variable_is_refused(start, monkeypatch, mistyped, real, value):
+    monkeypatch.setenv(mistyped, value)
+    refusal = start("")
+    assert f"set {real} instead" in refusal
+    assert "ignoring" not in refusal
+
+
+@pytest.mark.parametrize("mistyped, real, value", SLIPS)
+def test_a_mistyped_variable_is_ignored_beside_the_real_option(
+    start, monkeypatch, mistyped, real, value
+):
+    monkeypatch.setenv(mistyped, value)
+    flag = real.removeprefix("COUNTER_").lower().replace("_", "-")
+    assert start(f"--{flag} {value}") is None
+    monkeypatch.setenv(real, value)
+    assert start("") is None
+
+
+@pytest.mark.parametrize("variable, value", [("COUNTER_DATA_FILE", ""), ("COUNTER_KEEP_DAYS", "7")])
+def test_other_unknown_variables_get_only_a_warning(start, monkeypatch, caplog, variable, value):
+    monkeypatch.setenv(variable, value)
+    assert start("") is None
+    assert f"ignoring the unknown variable {variable}" in caplog.text

@@ -274,3 +274,10 @@ def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
     monkeypatch.setattr(database, "read_delta", save_during_a_read)
     assert run("export a.db") == (0, "name,start,count\norders,,1\n", "")
     file.close()
+
+
+def test_a_mistyped_variable_stops_no_backup(running, run, monkeypatch):
+    monkeypatch.setenv("COUNTER_TIMEZONE", "Europe/Berlin")
+    result = run("backup new.db --data a.db")
+    assert result.status == 0
+    assert "did you mean COUNTER_TIME_ZONE?" in result.stderr
