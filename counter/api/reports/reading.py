@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import reduce
 from itertools import chain, groupby, islice
 
-from counter.api.reports import time_ranges
+from counter.api.reports import older_counts, time_ranges
 from counter.api.reports.groups import GroupOf, group_by_name, group_by_suffix
 from counter.api.reports.report import Report
 from counter.api.reports.scanner import Scanner, find_all_matches
@@ -62,6 +62,7 @@ def read_export(report: Report, matches: list[str]) -> Iterable[Snapshot]:
     time_range = time_ranges.choose(report, matches)
     if time_range is None:
         return []
+    older_counts.require_none(report, time_range, matches)
     if group_of := report.criteria.group_of:
         return _read_groups(report, time_range, group_of, matches, start="")
     chunks = _copy_counters(report, time_range, group_by_name, start="", limit=NO_LIMIT)
@@ -84,6 +85,11 @@ def read_sum(report: Report) -> Snapshot | None:
         for part in report.pace(parts):
             whole = part if whole is None else whole.add(part)
     return whole
+
+
+def _check_older_counts(report: Report, time_range: TimeRange, chunk: list[str]) -> None:
+    if not report.is_export:  # An export has checked all of its matches before its first byte.
+        older_counts.require_none(report, time_range, chunk)
 
 
 # Single counters
@@ -111,6 +117,7 @@ def _copy_counters(
                 groups[group_of(counter)].append(counter)
             copies = [(each, time_range.copy(view, name, each)) for name, each in groups.items()]
             time_range.check(matches)
+        _check_older_counts(report, time_range, matches)
         yield copies
 
 
@@ -151,6 +158,7 @@ def _copy_groups_in_chunks(
         report.pause_or_abort()
         with report.store.snapshots.view() as view:
             parts = _copy_parts(view, time_range, group_of, chunk)
+        _check_older_counts(report, time_range, chunk)
         yield from parts
 
 
@@ -173,6 +181,7 @@ def _scan_parts(report: Report, time_range: TimeRange, group_of: GroupOf) -> Ite
         with scanner.next_chunk() as (view, names):
             matches = list(report.criteria.select(names))
             parts = _copy_parts(view, time_range, group_of, matches)
+        _check_older_counts(report, time_range, matches)
         yield parts
 
 
