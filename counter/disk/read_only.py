@@ -31,12 +31,13 @@ WAL_VERSION = b"\x02"
 
 
 @contextmanager
-def connect(path: str, scratch_folder: Path, timeout_s: float) -> Iterator[sqlite3.Connection]:
+def connect(path: str, scratch_file: Path, timeout_s: float) -> Iterator[sqlite3.Connection]:
     """Yield a connection that reads the last complete save in a data file.
 
     Args:
         path: The data file, which a node may be using.
-        scratch_folder: Where to put the private copy, if one is needed.
+        scratch_file: A file from scratch.new_file(). A private copy is named after it, so that
+            both are deleted together if the command is killed.
         timeout_s: How long to wait while a node is saving.
 
     Raises:
@@ -45,7 +46,9 @@ def connect(path: str, scratch_folder: Path, timeout_s: float) -> Iterator[sqlit
     with ExitStack() as stack:
         db = None if _is_closed_wal_file(path) else _try_in_place(stack, path, timeout_s)
         if db is None:
-            folder = tempfile.TemporaryDirectory(prefix="counter-scratch-", dir=scratch_folder)
+            folder = tempfile.TemporaryDirectory(
+                prefix=f"{scratch_file.name}-", dir=scratch_file.parent
+            )
             copy = _copy_with_logs(path, Path(stack.enter_context(folder)))
             db = stack.enter_context(database.connect(str(copy)))
         yield db
