@@ -19,6 +19,7 @@ OPTIONAL_MODULES = {
     "jsonschema",
     "kubernetes_validate",
     "limits",
+    "openapi_generator_cli",
     "openapi_python_client",
     "openapi_spec_validator",
     "prometheus_client",
