@@ -110,5 +110,5 @@ if __name__ == "__main__":
     path = parser.parse_args().file
     try:
         dump(os.environ.get("REDIS_URL") or sys.exit("Set REDIS_URL."), path)
-    except (RedisError, RedisClusterException, CounterError, OSError) as error:
+    except (RedisError, RedisClusterException, CounterError, OSError, ValueError) as error:
         sys.exit(f"The dump has failed: {type(error).__name__}: {error}")
