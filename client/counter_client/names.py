@@ -22,17 +22,10 @@ ESCAPED_DOT_SEGMENTS = {".": "%2E", "..": "%2E%2E"}
 UNSTABLE_SEGMENTS = {"", ".", ".."}
 
 # In CSV, a node puts an apostrophe before anything that a spreadsheet would run as a formula.
-FORMULA_ESCAPE = re.compile(
-    r"""
-    (?<! [^,;] )                             # at the start, or after a comma or semicolon,
-    '                                        # an apostrophe
-    (?=
-        [\s"']*
-        [-+=@\uff0b\uff0d\uff1d\uff20]       # before one of -+=@, or its full-width form
-    )
-    """,
-    re.VERBOSE,
-)
+CELL_START = "(?<![^,;])"  # Some programs split cells at a comma or semicolon even within quotes.
+FORMULA = r"""(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])"""  # one of -+=@, also in full width
+BEFORE_FORMULA = re.compile(CELL_START + FORMULA)
+FORMULA_ESCAPE = re.compile(f"{CELL_START}'{FORMULA}")
 
 
 def escape_name(text: str) -> str:

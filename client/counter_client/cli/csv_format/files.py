@@ -28,6 +28,9 @@ def read_file(file: TextIO, *notes: str, label: str = "") -> Table:
             table = read_table(lines)
     except BadFile as error:
         fail(ExitStatus.REFUSED, f"{label}{error}", *notes)
+    except UnicodeError:
+        problem = "the file must be CSV in UTF-8; save it in that encoding"
+        fail(ExitStatus.REFUSED, f"{label}{problem}", *notes)
 
     # The last count may have been cut from 1500 to 15. But some programs end a whole file so too.
     if table.unfinished_line:

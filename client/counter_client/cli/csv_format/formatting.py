@@ -1,17 +1,18 @@
-"""Writes the rows of `counter diff` so that `import` reads them as they were meant."""
+"""Writes rows as a node's export does, so that `import` reads them as they were meant."""
 
 import contextlib
 import re
 from functools import lru_cache
 
+from ...names import BEFORE_FORMULA
 from ...transport.results import parse_time
 from ..output import ExitStatus, excerpt, fail
 
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
-# Where an export inserts an apostrophe, so that a spreadsheet does not run a name as a formula.
-BEFORE_FORMULA = re.compile(r"""(?<![^,;])(?=[\s"']*[-+=@\uff0b\uff0d\uff1d\uff20])""")
+EXPORT_HEADER = "name,start,count"
 # The names that an export puts in quotes, because `import` could otherwise misread them.
-NEEDS_QUOTES = re.compile('.*[,"]|[ \ufeff]|.* $|(grand )?(totals?|sum|all)([ :]|$)', re.IGNORECASE)
+QUOTED_LABEL = re.compile("(grand )?(totals?|sum|all)([ :]|$)", re.IGNORECASE)
+NEEDS_QUOTES = re.compile(f'.*[,"]|[ \ufeff]|.* $|{QUOTED_LABEL.pattern}', re.IGNORECASE)
 
 
 def format_row(name: str, time: str, amount: int) -> str:

@@ -10,7 +10,6 @@ A file without a header has the rows NAME,COUNT or NAME,START,COUNT.
 import contextlib
 import csv
 import re
-from typing import NamedTuple
 
 from ...names import has_windows
 from .cells import Start, parse_count, parse_name, parse_start, quote_cell
@@ -34,13 +33,6 @@ UNQUOTED_THOUSANDS = "a count such as 1,200 must be written as 1200"
 Record = tuple[str, Start, int]  # The name, start and count in one row of the file.
 
 
-class Layout(NamedTuple):
-    """A file's separator, and how many of its first lines are not part of the table."""
-
-    separator: str
-    title_lines: int
-
-
 class BadFile(Exception):
     """Raised with the reason why a file cannot be imported."""
 
@@ -52,8 +44,8 @@ class BadLine(BadFile):
         super().__init__(f"line {number}: {problem}")
 
 
-def find_layout(lines: list[str]) -> Layout:
-    """Return the layout of a file, given its first lines. Raises BadLine."""
+def find_layout(lines: list[str]) -> tuple[str, int]:
+    """Return a file's separator, and how many of its first `lines` are a title. Raises BadLine."""
     declared = SEPARATOR_LINE.fullmatch(lines[0])
     separators = declared["separator"] if declared else SEPARATORS
     first = 1 if declared else 0
@@ -62,7 +54,7 @@ def find_layout(lines: list[str]) -> Layout:
         separator = choose_separator(line, separators)
         if is_header(split(line, separator)):
             require_titles(lines[:index])
-            return Layout(separator, title_lines=index)
+            return separator, index
 
     rows = [line for line in lines[first:] if line.strip(f'{SEPARATORS}" \n')] or lines[-1:]
     for other, comma_in_count in COMMA_IN_COUNT.items():
@@ -72,7 +64,7 @@ def find_layout(lines: list[str]) -> Layout:
                 f"{quote_cell(rows[0].strip())} may be separated by commas or by '{other}';"
                 f" add a header that shows which: name,count or name{other}count",
             )
-    return Layout(choose_separator(rows[0], separators), title_lines=first)
+    return choose_separator(rows[0], separators), first
 
 
 def choose_separator(line: str, separators: str) -> str:

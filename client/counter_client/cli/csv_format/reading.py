@@ -11,16 +11,7 @@ from typing import TextIO
 from ...names import unescape_formulas
 from ...values import Row
 from .cells import Start, quote_cell
-from .layout import (
-    BadFile,
-    BadLine,
-    Header,
-    Layout,
-    Record,
-    find_layout,
-    is_header,
-    parse_without_header,
-)
+from .layout import BadFile, BadLine, Header, Record, find_layout, is_header, parse_without_header
 from .midnights import Midnights
 from .totals import TotalFinder
 
@@ -61,33 +52,25 @@ class Lines:
     Attributes:
         number: The number of the latest line, counting from 1.
         latest: The text of that line.
-        row: The lines of the current row, which are several if a quoted cell has line breaks.
+        row: The text of the current row, which may have several lines. The reader clears it.
     """
 
-    def __init__(self, lines: Iterator[str]) -> None:
-        self._lines = lines
-        self.number = 0
-        self.latest = ""
-        self.row: list[str] = []
-        self._row_length = 0
+    def __init__(self, lines: Iterator[str], skipped_count: int) -> None:
+        self._lines = islice(lines, skipped_count, None)
+        self.number = skipped_count
+        self.latest = self.row = ""
 
     def __iter__(self) -> Iterator[str]:
         for line in self._lines:
             self.number += 1
             self.latest = line
-            self.row.append(line)
-            self._row_length += len(line)
-            if self._row_length > MAX_ROW_LENGTH:
+            self.row += line
+            if len(self.row) > MAX_ROW_LENGTH:
                 problem = f"the row is longer than {MAX_ROW_LENGTH:,} characters"
                 raise BadLine(self.number, f"{problem}; check that all quotes are closed")
             if self.number > MAX_LINES:
                 raise BadLine(self.number, f"a file may have {MAX_LINES:,} lines; split it")
             yield line
-
-    def end_row(self) -> list[str]:
-        """Return the lines of the current row, and begin the next row."""
-        row, self.row, self._row_length = self.row, [], 0
-        return row
 
 
 def read_lines(file: TextIO) -> Iterator[str]:
@@ -97,13 +80,6 @@ def read_lines(file: TextIO) -> Iterator[str]:
 
 def read_table(texts: Iterable[str]) -> Table:
     """Return the contents of a file, given its lines. Raises BadFile if they are unclear."""
-    try:
-        return add_up_rows(texts)
-    except UnicodeError:
-        raise BadFile("the file must be CSV in UTF-8; save it in that encoding") from None
-
-
-def add_up_rows(texts: Iterable[str]) -> Table:
     # If several files have been concatenated, each may begin with a byte-order mark.
     texts = (text.removeprefix("\ufeff") for text in texts)
     first_lines = list(islice(texts, MAX_TITLE_LINES + 1))
@@ -111,12 +87,12 @@ def add_up_rows(texts: Iterable[str]) -> Table:
     if not first_lines:
         raise BadFile("the file is empty; check the program that wrote it")
 
-    layout = find_layout(first_lines)
-    lines = Lines(chain(first_lines, texts))
+    separator, title_lines = find_layout(first_lines)
+    lines = Lines(chain(first_lines, texts), title_lines)
     totals = TotalFinder(first_lines[0])
     midnights = Midnights()
     amounts: dict[tuple[str, Start], int] = defaultdict(int)
-    for name, start, count in parse_rows(lines, layout):
+    for name, start, count in parse_rows(lines, separator):
         totals.add(name, count, lines.number, lines.latest)
         midnights.add(name, start, lines.number)
         amounts[name, start] += count
@@ -126,18 +102,13 @@ def add_up_rows(texts: Iterable[str]) -> Table:
     return Table(amounts, midnights, totals.may_be_export, unfinished_line)
 
 
-def parse_rows(lines: Lines, layout: Layout) -> Iterator[Record]:
-    """Yield a record for each row below the title. Raises BadLine."""
-    table = iter(lines)
-    for _title in islice(table, layout.title_lines):
-        lines.end_row()
-
-    reader = csv.reader(table, delimiter=layout.separator, skipinitialspace=True, strict=True)
+def parse_rows(lines: Lines, separator: str) -> Iterator[Record]:
+    """Yield a record for each row. Raises BadLine."""
     parse_row = parse_without_header
     is_first_row = True
     try:
-        for cells in reader:
-            row_lines = lines.end_row()
+        for cells in csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=True):
+            text, lines.row = lines.row, ""
             if not "".join(cells).strip():
                 continue
             try:
@@ -153,9 +124,9 @@ def parse_rows(lines: Lines, layout: Layout) -> Iterator[Record]:
             else:
                 name = record[0]
                 if name.endswith(" "):
-                    refuse_padding(name, cells, "".join(row_lines))
-                if len(row_lines) > 1 and "\n" not in name:  # Nodes reject such a name.
-                    refuse_stray_quote(cells, row_lines, layout.separator, parse_row)
+                    refuse_padding(name, cells, text)
+                if text != lines.latest and "\n" not in name:  # Nodes reject such a name.
+                    refuse_stray_quote(cells, lines.latest, separator, parse_row)
                 yield record
             is_first_row = False
     except UnicodeError:
@@ -177,7 +148,7 @@ def refuse_padding(name: str, cells: list[str], text: str) -> None:
 
 
 def refuse_stray_quote(
-    cells: list[str], row_lines: list[str], separator: str, parse_row: Callable[[list[str]], Record]
+    cells: list[str], last_line: str, separator: str, parse_row: Callable[[list[str]], Record]
 ) -> None:
     """Raise ValueError if a row's last line and an earlier one would be rows, but for the quotes.
 
@@ -194,7 +165,7 @@ def refuse_stray_quote(
     column = next(index for index, cell in enumerate(cells) if "\n" in cell)
     opening, *middle, closing = (line.split(separator) for line in cells[column].split("\n"))
     # A swallowed last row has its own values for the columns before this one.
-    if len(closing) <= column or not is_row(row_lines[-1].rstrip("\n").split(separator)):
+    if len(closing) <= column or not is_row(last_line.rstrip("\n").split(separator)):
         return
 
     # The text that begins with the quote may have separators. So may a text in a later column, but

@@ -13,9 +13,9 @@ import re
 from typing import NamedTuple
 
 from .cells import quote_cell
+from .formatting import EXPORT_HEADER
 from .layout import BadLine
 
-EXPORT_HEADER = "name,start,count"
 MIN_SUMMED_ROWS = 2
 
 COMMON_LABEL = re.compile("(grand )?totals?([ :].*)?|(sum|all):?", re.IGNORECASE)

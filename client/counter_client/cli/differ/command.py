@@ -7,9 +7,8 @@ import click
 from ...names import is_unique
 from ..base import main
 from ..csv_format.files import CSV_FILE, read_file
-from ..csv_format.formatting import format_row
+from ..csv_format.formatting import EXPORT_HEADER, format_row
 from ..csv_format.reading import Table
-from ..csv_format.totals import EXPORT_HEADER
 from ..output import (
     ExitStatus,
     excerpt,
