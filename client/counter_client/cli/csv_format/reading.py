@@ -5,12 +5,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, islice, pairwise
 from typing import TextIO
 
 from ...names import unescape_formulas
 from ...values import Row
 from .cells import Start, quote_cell
+from .formatting import EXPORT_HEADER
 from .layout import BadFile, BadLine, Header, Record, find_layout, is_header, parse_without_header
 from .midnights import Midnights
 from .totals import TotalFinder
@@ -18,7 +19,6 @@ from .totals import TotalFinder
 MAX_LINES = 10_000_000
 MAX_ROW_LENGTH = 128 * 1024
 MAX_TITLE_LINES = 100
-MAX_SEPARATORS_IN_TEXT = 100  # This bounds the search for a row that a stray quote has swallowed.
 
 
 @dataclass
@@ -28,7 +28,7 @@ class Table:
     Attributes:
         amounts: The sum of the counts by name and start, in the file's order.
         midnights: Says which time each start stands for.
-        may_be_export: The file has the header and the order of an export.
+        may_be_export: A node may have written the file; see totals.py.
         unfinished_line: The last line if it has no line break, or else "".
     """
 
@@ -89,7 +89,7 @@ def read_table(texts: Iterable[str]) -> Table:
 
     separator, title_lines = find_layout(first_lines)
     lines = Lines(chain(first_lines, texts), title_lines)
-    totals = TotalFinder(first_lines[0])
+    totals = TotalFinder()
     midnights = Midnights()
     amounts: dict[tuple[str, Start], int] = defaultdict(int)
     for name, start, count in parse_rows(lines, separator):
@@ -97,9 +97,12 @@ def read_table(texts: Iterable[str]) -> Table:
         midnights.add(name, start, lines.number)
         amounts[name, start] += count
 
-    totals.refuse_totals()
+    has_export_rows = totals.has_export_names and totals.row_count == len(amounts)
+    may_be_export = has_export_rows and first_lines[0].startswith(EXPORT_HEADER)
+    if not may_be_export:
+        totals.refuse_totals()
     unfinished_line = "" if lines.latest.endswith("\n") else lines.latest
-    return Table(amounts, midnights, totals.may_be_export, unfinished_line)
+    return Table(amounts, midnights, may_be_export, unfinished_line)
 
 
 def parse_rows(lines: Lines, separator: str) -> Iterator[Record]:
@@ -126,7 +129,7 @@ def parse_rows(lines: Lines, separator: str) -> Iterator[Record]:
                 if name.endswith(" "):
                     refuse_padding(name, cells, text)
                 if text != lines.latest and "\n" not in name:  # Nodes reject such a name.
-                    refuse_stray_quote(cells, lines.latest, separator, parse_row)
+                    refuse_stray_quote(cells, separator, parse_row)
                 yield record
             is_first_row = False
     except UnicodeError:
@@ -148,11 +151,12 @@ def refuse_padding(name: str, cells: list[str], text: str) -> None:
 
 
 def refuse_stray_quote(
-    cells: list[str], last_line: str, separator: str, parse_row: Callable[[list[str]], Record]
+    cells: list[str], separator: str, parse_row: Callable[[list[str]], Record]
 ) -> None:
-    """Raise ValueError if a row's last line and an earlier one would be rows, but for the quotes.
+    """Raise ValueError if a line within a cell could end this row, and the next line begin another.
 
-    By default, sqlite3 quotes nothing. So a text that begins with a quote swallows the later rows.
+    By default, sqlite3 quotes nothing. So a text that begins with a quote swallows the later rows,
+    up to a text that ends with one.
     """
 
     def is_row(values: list[str]) -> bool:
@@ -162,23 +166,20 @@ def refuse_stray_quote(
             return False
         return True
 
-    column = next(index for index, cell in enumerate(cells) if "\n" in cell)
-    opening, *middle, closing = (line.split(separator) for line in cells[column].split("\n"))
-    # A swallowed last row has its own values for the columns before this one.
-    if len(closing) <= column or not is_row(last_line.rstrip("\n").split(separator)):
-        return
-
-    # The text that begins with the quote may have separators. So may a text in a later column, but
-    # trying that for the first column would find a name and a count in too many ordinary sentences.
-    width = len(cells) - column
-    extra = max(0, len(opening) - width)
-    shifts = range(extra, -1, -1)[: MAX_SEPARATORS_IN_TEXT if column else 1]
-    first_lines = (cells[:column] + opening[shift : shift + width] for shift in shifts)
-    if any(map(is_row, chain(first_lines, middle))):
-        raise ValueError(
-            "this line looks like a row, but a quote on an earlier line makes it part of a cell;"
-            " remove the columns other than name, start and count"
-        )
+    for column, cell in enumerate(cells):
+        for upper, lower in pairwise(line.split(separator) for line in cell.split("\n")):
+            if len(lower) <= column or not is_row(lower[: column + 1] + cells[column + 1 :]):
+                continue
+            # The text may have separators, and so may a text in a later column. But allowing for
+            # the latter in the first column would find a name and a count in ordinary sentences.
+            width = len(cells) - column
+            last_shift = max(0, len(upper) - width)
+            shifts = range(last_shift + 1) if column else [last_shift]
+            if any(is_row(cells[:column] + upper[shift : shift + width]) for shift in shifts):
+                raise ValueError(
+                    "a quote on an earlier line makes one cell of what looks like several rows;"
+                    " remove the columns other than name, start and count"
+                )
 
 
 def describe_unknown_header(line: str) -> str:

@@ -199,6 +199,15 @@ def test_another_time_of_day_makes_midnights_instants(time):
         ('name,count,note\n"a, inc","5","x\nb,7,15"', 3, "a quote on an earlier line"),
         ('name,note,count\na,"x\ny,5\nc,x,100\nb,15",7', 5, "a quote on an earlier line"),
         (f'name,note,count\na,"{"w, " * 200}end,1\nb,15",2', 3, "a quote on an earlier line"),
+        ('name|note|count\na|"Great\nbuy again|5\nb|monitor 15"|7', 4, "a quote on an earlier"),
+        ('name|note|count\na|"Great|5\nb|monitor\nof 15"|7', 4, "a quote on an earlier line"),
+        ('name,count,note\na,5,"Great\nb,7,cable, 15"', 3, "a quote on an earlier line"),
+        ('note|name|count\n"Great\nagain|a|5\nmonitor 15"|b|7', 4, "a quote on an earlier line"),
+        ('name,x,y,count\na,"1\n2","Great,5\nb,,15",7', 4, "a quote on an earlier line"),
+        ("name,count\neast,5\nwest,7\nAll regions,12", 4, "is a total"),
+        ("name,start,count\nEast,,5\nNorth,,7\nSum of sales,,12", 4, "is a total"),
+        ("name,start,count\neast,,2\neast,,3\neast Total,,5\nwest,,1", 4, "is a total"),
+        ("name,start,count\nA,,2\nB,,3\nB Total,,5\nTotal,,9", 4, "is a total"),
         ("orders,1_000\nname,count\na,1", 1, "looks like data"),
         ("a,1\nb;2", 2, "expected NAME,COUNT"),
         ('a,1\n"b,2', 2, "unexpected end of data"),
@@ -217,8 +226,9 @@ def test_what_is_unclear_is_refused_with_its_line_and_cause(text, line, cause):
         ["a,1", "Total,1"],
         ["all,0", "errors,0", "ok,0"],
         ["all:errors,1", "all:other,1", "all:requests,2"],
-        ["About,1", "Account,2", "All products,3"],
-        ["a,1", "b,2", "sum of parts,3"],
+        ["About,1", "Account,2", "All products,3", "Cart,9"],
+        ["sum of parts,3", "a,1", "b,2"],
+        ["a,1", "All Saints,1", "b,2", "c,3", "All Stars,6"],
         ["chrome,1", "firefox,1", "null,2"],
     ],
 )
@@ -226,7 +236,11 @@ def test_any_other_label_is_a_counter(lines):
     assert len(read("\n".join(lines))) == len(lines)
 
 
-@pytest.mark.parametrize("label", ["NULL", "subtotal", "orders total", '"Total"'])
+def test_a_vague_label_that_is_repeated_is_a_counter():
+    assert read("All Saints,1\nBlur,1\nAll Saints,2\n")[0] == Row("All Saints", None, 3)
+
+
+@pytest.mark.parametrize("label", ["NULL", "subtotal", "orders total", '"Total"', '"Sum of x"'])
 def test_an_export_has_no_totals(label):
     assert len(read(f"name,start,count\nA,,1\nB,,2\n{label},,3\n")) == 3
 
