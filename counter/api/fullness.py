@@ -5,10 +5,9 @@ from counter.node.barriers import advise_on_dead_peer
 from counter.node.node import Node
 
 RECLAIM_ADVICE = (
-    "most of --max-windows is taken by rows that crashes have left behind; to reclaim them, run"
-    " `counter export --window none --fresh > plain.csv` and `counter import --set plain.csv`,"
-    " but pause all writes first, since the import erases what is counted after the export;"
-    " this needs extra capacity for a while, so see docs/runbook.md"
+    "most of --max-windows is taken by rows that crashes have left behind; `counter export` and"
+    " `counter import --set` can reclaim them, but that erases whatever is counted in between, and"
+    ' needs extra capacity for a while, so follow "Reclaim memory after crashes" in docs/runbook.md'
 )
 
 

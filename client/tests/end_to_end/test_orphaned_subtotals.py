@@ -6,7 +6,9 @@ import pytest
 
 from tests.helpers import Process, wait_until
 
-COUNTERS = {f"plain/{number}": 1 for number in range(100)}
+# The windows are a year long, so that the current one hardly ever ends during a test.
+WINDOWS = {"none": "", "12mo": "@12mo"}
+COUNTERS = {f"c/{number}{suffix}": 1 for number in range(50) for suffix in WINDOWS.values()}
 CRASHES = 5
 ROWS = len(COUNTERS) * (3 + CRASHES)  # Each counter gets a row for each run of each node.
 
@@ -51,10 +53,11 @@ def test_a_full_node_names_the_remedy_which_reclaims_the_rows(crashed_cluster, r
     wait_until(lambda: "counter import --set" in run("status", servers).stdout)
     wait_until(lambda: "counter import --set" in first.post("/increment/new").json()["detail"])
 
-    export = tmp_path / "plain.csv"
-    export.write_text(run("export", "--window", "none", "--fresh", servers).stdout)
-    # After a failover, two nodes would each set the counts, and so leave twice as many rows.
-    assert run("import", "--set", export, f"--servers={first.url}").status == 0
+    for window in WINDOWS:
+        export = tmp_path / "export.csv"
+        export.write_text(run("export", "--window", window, "--fresh", servers).stdout)
+        # After a failover, two nodes would each set the counts, and so leave twice as many rows.
+        assert run("import", "--set", export, f"--servers={first.url}").status == 0
 
     for node in crashed_cluster:
         wait_until(lambda node=node: count_windows(node) == len(COUNTERS))
