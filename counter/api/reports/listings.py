@@ -3,6 +3,7 @@
     GET /counts?prefix=views/                       a page of counters, in name order
     GET /counts?prefix=views/&order=value&last=7    the counters with the largest totals
     GET /counts?prefix=views/&format=csv            every window of every counter; see export.py
+    GET /counts?prefix=views/&format=prometheus     every counter, as a gauge
     GET /sum?prefix=views/&last=7                   the sum of the counters, window by window
 
 A report may match every counter on the node, so it does not copy them all at once. reading.py
@@ -15,7 +16,7 @@ from dataclasses import replace
 from itertools import islice
 from operator import itemgetter
 
-from counter.api import readiness
+from counter.api import metrics, readiness
 from counter.api.accuracy import describe_accuracy
 from counter.api.params import Query
 from counter.api.reads import COUNT_PARAMETERS, list_windows
@@ -37,13 +38,14 @@ MAX_LIMIT = 1000
 # page could outlast the caller's timeout, so beyond MAX_LIMIT it grows only for a limited time.
 MAX_GROUP_LIMIT = 100_000
 LARGE_PAGE_S = 0.5
+MAX_SERIES = 10_000  # in one scrape by Prometheus
 
 # With ?ago, a page's `next` is a name and the time of the first page: views/b@1d@@1800000000.
 TIMED_CURSOR = re.compile("(?P<name>.+)@@(?P<time>[0-9]{1,10})")
 
 
 def list_counts(node: Node, request: Request) -> Response:
-    """GET /counts: list counters or their groups, by name, by value or as CSV."""
+    """GET /counts: list counters or their groups, by name or by value, or in another format."""
     query = request.query
     if "name" in query:
         return named_counts.read(node, request)
@@ -51,8 +53,12 @@ def list_counts(node: Node, request: Request) -> Response:
     if request.grant.is_anonymous:
         raise request.grant.denial("list counters")
 
-    if query.choice("format", "json", "csv") == "csv":
-        return _export_csv(node, request)
+    format_name = query.choice("format", "json", "csv", "prometheus")
+    if format_name != "json":
+        if query.has_any(("start", "limit", "order")):
+            raise Invalid(f"format={format_name} has every match: omit start, limit and order")
+        readiness.require_joined(node)  # Only JSON has a field to warn that the node is joining.
+        return _export_csv(node, request) if format_name == "csv" else _list_gauges(node, request)
 
     if query.choice("order", "name", "value") == "value":
         return _list_largest(node, request)
@@ -127,16 +133,26 @@ def _list_largest(node: Node, request: Request) -> Response:
 
 
 def _export_csv(node: Node, request: Request) -> Response:
-    if request.query.has_any(("start", "limit", "order")):
-        raise Invalid("CSV has every match in name order: omit start, limit and order")
-    readiness.require_joined(node)  # CSV has no field to warn that the node is still joining.
-
     report = begin_report(node, request, is_export=True)
     matches = find_all_matches(report)
     has_estimates = any(suffix.kind.has_estimates for suffix in suffixes_of(report.pace(matches)))
     snapshots = reading.read_export(report, matches)
     rows = export.format_rows(snapshots, node.store.calendar, has_exact_column=has_estimates)
     return export.csv_response(rows, request.http.version)
+
+
+def _list_gauges(node: Node, request: Request) -> Response:
+    """Return every match for Prometheus, or fail, since a scrape cannot ask for a second page."""
+    totals = list(reading.read_listing(begin_report(node, request), limit=MAX_SERIES + 1))
+    if len(totals) > MAX_SERIES:
+        raise Invalid(
+            f"a scrape may have at most {MAX_SERIES:,} counters; give a narrower prefix, leave out"
+            " the idle ones with a period such as last=1, or add them up with `by`"
+        )
+    gauge = metrics.Metric("counter_value", "A counter's count, or its total over the period.")
+    for name, total in totals:
+        gauge.add(total, name=name)
+    return Response(gauge.format().encode(), content_type=metrics.CONTENT_TYPE)
 
 
 def _page_response(counts: dict[str, int], report: Report, *, next_name: str | None) -> Response:
