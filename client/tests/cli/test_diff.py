@@ -65,19 +65,45 @@ def test_rows_that_only_before_has_need_a_choice(diff):
         ("a@3mo,2026-10-01,5\na@3mo,2026-11-01,5", "a@3mo,2026-11-30,7"),
         ("a@1d,1796256000,5\na@1d,2026-12-04,6", "a@1d,2026-12-03T00:00:00Z,7"),
         ("a@6h,2026-11-03T06:00:00Z,5", "a@6h,2026-11-03T10:00:00Z,7"),
-        ("a@2d,2026-11-02,5", "a@2d,2026-11-03,7"),
+        ("a@2d,2026-11-03,5", "a@2d,2026-11-04,7"),
         ("a@1w,2026-11-02,5", "a@1w,2026-11-08,7"),
         ("a@1h,2026-11-03T10:00:00Z,5", "a@1h,2026-11-03T10:59:00Z,7"),
+        ("a@1mo,2026-11-01,1\na@1mo,2026-11-02,5", "a@1mo,2026-11-01T00:00:00Z,7"),
+        ("a@1mo,2026-11-01,7\na@1mo,2026-11-02,5", "a@1mo,2026-11,7"),
+        ("a@1mo,2026-11-02,5\na@1mo,2026-12-01,5", "a@1mo,2026-11-01,0"),
+        ("a@1mo,2026-11-01T04:00Z,1\na@1mo,2026-11-02T05:00Z,5", "a@1mo,2026-11-01T04:00Z,7"),
+        ("a@3mo,2026-11-30,5", "a@3mo,2026-11-01,7"),
+        ("a@1w,2026-11-02,1\na@1w,2026-11-08,5", "a@1w,2026-11-02,7"),
+        ("a@1d,1796274000,1\na@1d,1796277600,5", "a@1d,1796274000,7"),
+        ("a@1d,2026-12-03T05:00Z,1\na@1d,2026-12-03T06:00Z,5", "a@1d,2026-12-03T05:00Z,7"),
+        ("a@1d,1796292000,5", "a@1d,1796292060,7"),
+        ("a@1d,2026-11-03T23:00:00Z,5", "a@1d,2026-11-04,7"),
+        ("a@1h,2026-11-03T10:00Z,1\na@1h,2026-11-03T10:01Z,5", "a@1h,2026-11-03T10:00Z,7"),
     ],
 )
-def test_a_correction_that_is_dated_differently_is_not_added_on_top(diff, kept, added):
+def test_a_row_that_may_be_the_sum_of_kept_rows_is_not_added_on_top(diff, kept, added):
     status, output, errors = diff([kept], [added], "--missing", "keep")
-    assert (status, output, "date the rows alike" in errors) == (1, "", True)
+    assert (status, output, "full copy of BEFORE" in errors) == (1, "", True)
 
 
-def test_an_event_may_be_added_beside_those_that_are_kept(diff):
-    result = diff(["a@1d,1796292000,5"], ["a@1d,1796292060,7"], "--missing", "keep")
-    assert rows_of(result) == ["a@1d,1796292060,7"]
+@pytest.mark.parametrize(
+    "name, changed, kept",
+    [
+        ("a@1mo", "2026-11-05", "2026-11-01"),
+        ("a@1mo", "2026-11-01", "2026-12-01"),
+        ("a@3mo", "2026-11", "2026-10"),
+        ("a@1d", "2026-11-03T10:07:00Z", "2026-11-03T15:00:00Z"),
+        ("a@1d", "1796292060", "1796292120"),
+        ("a@1d", "1796256000", "1796342400"),  # two midnights
+        ("a@1h", "2026-11-03T10:01:00Z", "2026-11-03T10:00:00Z"),
+        ("a@1d", "soon", "2026-11-03"),
+        ("a@1mo", "9999-12-31T23:00:00Z", "0001-01-01T01:00:00Z"),
+    ],
+)
+def test_a_row_that_is_no_sum_of_kept_rows_replaces_only_itself(diff, name, changed, kept):
+    before = [f"{name},{changed},5", f"{name},{kept},9"]
+    [row] = rows_of(diff(before, [f"{name},{changed},7"], "--missing", "keep"))
+    assert row.endswith(",2")
 
 
 @pytest.mark.parametrize(
@@ -85,7 +111,8 @@ def test_an_event_may_be_added_beside_those_that_are_kept(diff):
     [
         ("a@3mo,2026-07-01,5", "a@3mo,2026-10-01,7"),
         ("a@1w,2026-11-02,5", "a@1w,2026-11-09,7"),
-        ("a@3mo,2026-11-28,5", "a@3mo,2026-12-01,7"),
+        ("a@1mo,2026-11-30,5", "a@1mo,2026-12-31,7"),
+        ("a@1d,1796292000,5", "a@1d,2026-12-05,7"),
     ],
 )
 def test_a_window_may_be_added_beside_those_that_are_kept(diff, kept, added):

@@ -8,4 +8,5 @@ rows by their names and times, as `import` would send them.
 
     command.py   The options, and the order of the steps.
     matching.py  Decides which rows of the two files correspond.
+    overlaps.py  Finds a row that may be meant to replace rows that are kept.
 """

@@ -18,7 +18,8 @@ from ..output import (
     print_bytes,
     warn,
 )
-from .matching import RowKey, find_ambiguous_row, to_counts
+from .matching import RowKey, to_counts
+from .overlaps import find_overlap
 
 
 @main.command()
@@ -53,15 +54,13 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
             )
         if missing == "zero":
             new.update(dict.fromkeys(absent, 0))
-        elif absent:
-            added = new.keys() - old.keys()
-            if key := find_ambiguous_row(absent, added, new_table):
-                fail(
-                    ExitStatus.REFUSED,
-                    f"cannot tell which rows AFTER's {describe(key)} replaces, since BEFORE dates"
-                    " that counter's rows in another way",
-                    "date the rows alike in both files",
-                )
+        elif absent and (key := find_overlap(absent, old, new, new_table)):
+            fail(
+                ExitStatus.REFUSED,
+                f"AFTER's {describe(key)} may be the sum of a window with other rows in BEFORE",
+                "make the change in a full copy of BEFORE, and compare that with --missing zero",
+                "rows that are only new need no diff; load them with `import --add --key NAME`",
+            )
 
         changed = sorted(key for key, count in new.items() if count != old.get(key, 0))
         lines = [format_row(*key, new[key] - old.get(key, 0)) for key in changed]
