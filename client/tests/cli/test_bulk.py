@@ -7,7 +7,7 @@ import sqlite3
 from unittest.mock import Mock
 
 import pytest
-from counter_client.cli.bulk import RecordingTransport
+from counter_client.cli.bulk.client import RecordingTransport
 from counter_client.problems import Problem
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
@@ -287,7 +287,7 @@ def test_a_standalone_node_in_memory_has_nothing_to_wait_for(run, scripted_node)
 def impatient(monkeypatch):
     """Make each wait for a copy end after its first request."""
     clock = Mock(monotonic=itertools.count(step=1000).__next__)
-    monkeypatch.setattr("counter_client.cli.bulk.time", clock)
+    monkeypatch.setattr("counter_client.cli.bulk.barriers.time", clock)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 from counter_client import Row
-from counter_client.cli import bulk
+from counter_client.cli.bulk import barriers
 from counter_client.cli.mover import command
 from counter_client.testing import run_node
 from counter_client.transport.failover import Failover
@@ -331,7 +331,7 @@ def test_interrupted_move_keeps_the_sum_and_a_second_run_finishes(run, start, be
     before_batch(interrupt_once)
     status, _, errors = run("move", "--prefix", "a/", "b/", "--yes")
     left = node.sum("a/").total
-    assert (status, f"windows left: {left};" in errors) == (130, True)
+    assert (status, f"stopped after {1000 - left} windows;" in errors) == (130, True)
     assert 0 < left == 1000 - node.sum("b/").total
 
     assert run("move", "--prefix", "a/", "b/", "--yes").stdout == f"windows moved: {left}\n"
@@ -370,12 +370,12 @@ def test_move_fails_until_every_node_has_confirmed_it(run, start, monkeypatch):
     """A second run has nothing to write, and must wait for the first run's writes all the same."""
     nodes = [start() for _ in range(3)]
     nodes[0].increment("a", 5)
-    repeat_barrier = bulk.repeat_barrier
+    repeat_barrier = barriers.repeat_barrier
 
     def miss_the_third_copy(*arguments, acks):
         return repeat_barrier(*arguments, acks=acks) and acks < 3
 
-    monkeypatch.setattr(bulk, "repeat_barrier", miss_the_third_copy)
+    monkeypatch.setattr(barriers, "repeat_barrier", miss_the_third_copy)
     for _ in range(2):
         status, _, errors = run("move", "a", "b")
         assert (status, "not every node" in errors, DELETE_ADVICE in errors) == (75, True, False)

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from unittest.mock import Mock
 
 import pytest
-from counter_client.cli.bulk import BulkClient
+from counter_client.cli.bulk.client import BulkClient
 from counter_client.cli.output import show_progress, warn
 from scripted_node import response
 
@@ -22,7 +22,7 @@ ERASE_LINE = "\r\x1b[2K"
 SLOW_COMMAND = """
 import sys
 from counter_client import cli
-cli.bulk.BulkClient.delete_batch = lambda *_, strict: sys.stdin.read()
+cli.bulk.client.BulkClient.send_batch = lambda *_, **__: sys.stdin.read()
 cli.main()
 """
 
@@ -168,11 +168,11 @@ def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeyp
         errors.append(capsys.readouterr().err)
         return re.search("Deleting 2 counters.*50%", "".join(errors))
 
-    def delete_slowly(_counters, rows, strict):
+    def delete_slowly(_counters, rows, mode, strict):
         if rows[0].name == "slow/b":
             wait_until(has_shown_progress)
 
-    monkeypatch.setattr(BulkClient, "delete_batch", delete_slowly)
+    monkeypatch.setattr(BulkClient, "send_batch", delete_slowly)
     assert run("delete", "--prefix", "slow/", "--yes").stdout == "counters deleted: 2\n"
 
 

@@ -21,20 +21,16 @@ import click
 from ...client import Counters
 from ...values import AnyRow, Row, batches
 from ..base import main
-from ..bulk import BulkClient, BulkCommand, confirm_writes
-from ..importer.rejections import fail_on_new_rejections
+from ..bulk.runner import BulkCommand, Runner, Stop, Wording
+from ..importer.writing import send_atomically
 from ..output import (
     NOTHING_IMPORTED,
-    ExitStatus,
-    advise_retry,
     discard_if_unwritable,
-    fail,
     print_counts,
     print_write_result,
     show_progress,
     warn,
 )
-from ..transfer import check_batch, send_batch
 from .files import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
 from .views import SITE_MARKER, SiteOptions, site_name
@@ -53,7 +49,9 @@ OPTIONAL_KINDS = {
 HOW_TO_REPLACE = "days that have views are left as they are; to overwrite them, use --replace"
 
 
-@main.command("import-log", cls=BulkCommand)
+@main.command(
+    "import-log", cls=BulkCommand, wording=Wording("import", "Importing", "imported", "days")
+)
 @click.argument("logs", nargs=-1, type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--site", multiple=True, metavar="HOST,...", help="Your site's host names.")
 @click.option("--data-site", default="", metavar="NAME", help="The script tag's data-site, if any.")
@@ -64,7 +62,7 @@ HOW_TO_REPLACE = "days that have views are left as they are; to overwrite them, 
 @click.option("--dry-run", is_flag=True, help="Only show what would be imported.")
 def import_log(
     *,
-    counters: BulkClient,
+    runner: Runner,
     logs: tuple[str, ...],
     site: tuple[str, ...],
     data_site: str,
@@ -86,9 +84,9 @@ def import_log(
     if replace and not logs and not (yes or dry_run):
         raise click.UsageError("--replace cannot confirm while reading standard input; add --yes")
 
-    tally = tally_logs(counters, logs or ("-",), options)
+    tally = tally_logs(runner.counters, logs or ("-",), options)
     with show_progress("Reading the counts that the nodes have"):
-        stored = read_stored_counts(counters, options, since=min(tally.days))
+        stored = read_stored_counts(runner.counters, options, since=min(tally.days))
     if replace:
         days = choose_days_to_replace(tally, stored, needs_confirmation=not (yes or dry_run))
     else:
@@ -99,10 +97,16 @@ def import_log(
     if dry_run:
         print_largest_counters(tally.days)
         click.echo(f"days to import: {len(days):,}\n{skipped}")
-    else:
-        write_days(counters, days, tally.days, stored)
-        confirm_writes(counters, "run the same command again")
-        print_write_result(f"days imported: {len(days):,}\n{skipped}")
+        return
+
+    def write_days(some_days: list[date]) -> None:
+        for day in some_days:
+            for batch in plan_batches(day, tally.days[day], stored[day]):
+                send_atomically(runner.counters, batch, "set")
+
+    runner.write([[day] for day in days], write_days)
+    runner.confirm()
+    print_write_result(f"days imported: {len(days):,}\n{skipped}")
 
 
 def parse_site_options(
@@ -126,7 +130,7 @@ def split_lists(values: tuple[str, ...]) -> list[str]:
 
 
 def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) -> LogTally:
-    """Add up the logs. Exit if they have no views, or cover several hosts without --site."""
+    """Add up the logs. Stop if they have no views, or cover several hosts without --site."""
     tally = LogTally(site, RetainedDays(counters))
     # Closing the generator erases its progress bar.
     with contextlib.closing(read_logs(paths)) as lines:
@@ -135,14 +139,13 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
 
     if not site.hosts and len(tally.hosts) > 1:
         problem = f"the logs have views of several sites: {list_most_common(tally.hosts)}"
-        fail(ExitStatus.REFUSED, problem, f"{NOTHING_IMPORTED}; name yours with --site")
+        raise Stop(problem, f"{NOTHING_IMPORTED}; name yours with --site")
     try:
         tally.report()
     except BrokenPipeError:  # The reader has seen enough, but the import is still to be done.
         discard_if_unwritable(sys.stdout)
     if not tally.days:
-        fail(
-            ExitStatus.REFUSED,
+        raise Stop(
             f"{NOTHING_IMPORTED}, because no views were found; check the files and --site",
         )
     return tally
@@ -166,6 +169,12 @@ def print_largest_counters(days: DailyCounts) -> None:
     for counts in days.values():
         totals.update(counts)
     print_counts(totals.most_common(DRY_RUN_COUNTERS), as_json=False)
+
+
+def plan_batches(day: date, logged: Counter[str], stored: Counter[str]) -> list[list[AnyRow]]:
+    """Return the batches that set a day's counters to `logged`, and its other counters to 0."""
+    names = sorted(logged.keys() | stored.keys())
+    return list(batches(Row(name, day, logged[name]) for name in names))
 
 
 # Choosing the days
@@ -246,30 +255,3 @@ def describe_losses(logged: Counter[str], stored: Counter[str]) -> list[str]:
 def compare_views(day: date, logged: Counter[str], stored: Counter[str]) -> str:
     on_nodes, in_logs = total_views(stored), total_views(logged)
     return f"{day}, with {on_nodes:,} views on the nodes and {in_logs:,} in the logs"
-
-
-# Writing the days
-
-
-def plan_batches(day: date, logged: Counter[str], stored: Counter[str]) -> list[list[AnyRow]]:
-    """Return the batches that set a day's counters to `logged`, and its other counters to 0."""
-    names = sorted(logged.keys() | stored.keys())
-    return list(batches(Row(name, day, logged[name]) for name in names))
-
-
-def write_days(
-    counters: Counters, days: list[date], logged: DailyCounts, stored: DailyCounts
-) -> None:
-    """Write one day after another, and exit at the first batch with a rejected row."""
-    with show_progress(f"Importing {len(days):,} days", len(days)) as advance:
-        for day in days:
-            advice = f"stopped at {day}, which is unfinished; run the same command again"
-            with advise_retry(advice, has_written=True):
-                for batch in plan_batches(day, logged[day], stored[day]):
-                    # Do a dry run first. A real write would apply the rows that are not rejected,
-                    # and is_partly_imported() would not recognize that partial batch on a rerun.
-                    rejections = check_batch(counters, batch, replace=True)
-                    if not rejections:
-                        rejections = send_batch(counters, batch, replace=True).rejected
-                    fail_on_new_rejections(rejections, set(), f"{advice} once that is fixed")
-            advance(1)

@@ -9,7 +9,8 @@ from typing import IO
 
 import click
 
-from ..output import NOTHING_IMPORTED, ExitStatus, fail, read_with_progress
+from ..bulk.runner import Stop
+from ..output import NOTHING_IMPORTED, read_with_progress
 
 MAX_LINE_BYTES = 128 * 1024  # A visitor can cause a longer line, so that is skipped, not refused.
 MAX_BYTES_WITHOUT_LINE_BREAK = 4 * 1024**3
@@ -20,7 +21,7 @@ TOO_LONG = b""  # This stands in for a line that is too long. No real line is em
 
 
 def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
-    """Yield the lines of several logs, or exit if a log is damaged or overlaps another.
+    """Yield the lines of several logs, or stop if a log is damaged or overlaps another.
 
     A line of more than MAX_LINE_BYTES is yielded as None.
     """
@@ -29,31 +30,31 @@ def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
     numbers_by_first_line = {}
     for number, path in enumerate(paths):
         if os.path.isfile(path):  # Skip pipes, which can be read only once.
-            with exit_if_damaged(path), open(path, "rb") as file:
+            with stop_if_damaged(path), open(path, "rb") as file:
                 if first_line := next(filter(bytes.strip, split_lines(file, path)), None):
                     numbers_by_first_line[first_line.rstrip()] = number
 
     for number, path in enumerate(paths):
-        with exit_if_damaged(path), open_log(path) as log:
+        with stop_if_damaged(path), open_log(path) as log:
             for index, line in enumerate(log):
                 if index == 0 and line.startswith(COMPRESSED):  # All its lines would be skipped.
                     problem = f"{describe_path(path)} is compressed"
                     advice = "unpack it or, if it is gzip, end its name in .gz"
-                    fail(ExitStatus.REFUSED, f"{problem}; {advice}", NOTHING_IMPORTED)
+                    raise Stop(f"{problem}; {advice}", NOTHING_IMPORTED)
                 other = numbers_by_first_line.get(line.rstrip(), number)
                 if other != number:
                     problem = f"{path} overlaps {paths[other]}; give only one of them"
-                    fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
+                    raise Stop(problem, NOTHING_IMPORTED)
                 yield None if line == TOO_LONG else line.decode("utf-8-sig", errors="replace")
 
 
 @contextlib.contextmanager
-def exit_if_damaged(path: str) -> Iterator[None]:
-    """Exit with an error message if the block reads a truncated or corrupt gzip file."""
+def stop_if_damaged(path: str) -> Iterator[None]:
+    """Raise `Stop` if the block reads a truncated or corrupt gzip file."""
     try:
         yield
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        fail(ExitStatus.REFUSED, f"{path} is damaged: {error}", NOTHING_IMPORTED)
+        raise Stop(f"{path} is damaged: {error}", NOTHING_IMPORTED) from None
 
 
 @contextlib.contextmanager
@@ -66,7 +67,7 @@ def open_log(path: str) -> Iterator[Iterable[bytes]]:
 
 
 def split_lines(file: IO[bytes], path: str) -> Iterator[bytes]:
-    """Yield the lines of an open log, or TOO_LONG. Exit if a line does not end at all.
+    """Yield the lines of an open log, or TOO_LONG. Stop if a line does not end at all.
 
     NULs before a line are dropped. logrotate's `copytruncate` empties a log while the web server
     has it open. If the server then writes at its old position, all that came before reads as NULs.
@@ -80,7 +81,7 @@ def split_lines(file: IO[bytes], path: str) -> Iterator[bytes]:
             problem = (
                 f"{describe_path(path)} has gigabytes without a line break; check that it is a log"
             )
-            fail(ExitStatus.REFUSED, problem, NOTHING_IMPORTED)
+            raise Stop(problem, NOTHING_IMPORTED)
 
         # The comparison with NULS is many times as fast as stripping them.
         if len(line) <= MAX_LINE_BYTES and piece != NULS:

@@ -3,16 +3,17 @@
 from collections.abc import Iterable
 from datetime import datetime
 from http import HTTPStatus
-from typing import Literal, NoReturn
+from typing import Literal
 
 from ...client import Counters
 from ...errors import Refused
 from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...problems import Problem
 from ...values import AnyRow, Reason, Row
+from ..bulk.client import Mode
+from ..bulk.runner import Runner, Stop
 from ..csv_format.midnights import Midnights
-from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
-from ..transfer import check_batch
+from ..output import NOTHING_IMPORTED, show_progress
 from ..windows import CALENDAR_UNITS
 from .key import ImportKey
 from .rejections import HOW_TO_CORRECT, Rejections
@@ -56,18 +57,23 @@ def find_existing_counters(
         return search("")
 
 
-def fail_because_counters_exist(names: list[str], key: ImportKey, *, is_rerun: bool) -> NoReturn:
-    """Exit with advice. `is_rerun` says that an earlier run has used the key for the same rows."""
+def refuse_existing_counters(
+    counters: Counters, rows: list[Row], key: ImportKey, *, is_rerun: bool
+) -> None:
+    """Stop if a row's counter exists. `is_rerun` says that an earlier run has used the key."""
+    with show_progress("Looking for existing counters"):
+        names = find_existing_counters(counters, {row.name for row in rows})
+    if not names:
+        return
+
     problem = f"counters that exist already: {len(names):,}, such as {names[0]}"
     if is_rerun:
-        fail(
-            ExitStatus.REFUSED,
+        raise Stop(
             problem,
             f"{NOTHING_IMPORTED}, but an earlier run has imported some or all of these rows",
             f"to add any that are missing, run the same command with {key.options}",
         )
-    fail(
-        ExitStatus.REFUSED,
+    raise Stop(
         problem,
         f"{NOTHING_IMPORTED}; if the rows are new, run the same command with {key.options}",
         f"rows that you have imported before would then count twice; {HOW_TO_CORRECT}",
@@ -75,24 +81,22 @@ def fail_because_counters_exist(names: list[str], key: ImportKey, *, is_rerun: b
     )
 
 
-def find_rejections(
-    counters: Counters, row_batches: list[list[AnyRow]], *, replace: bool
-) -> Rejections:
-    """Return the rows that the nodes would reject. `replace` is the option --set."""
-    row_count = sum(map(len, row_batches))
+def find_rejections(runner: Runner, row_batches: list[list[AnyRow]], mode: Mode) -> Rejections:
+    """Return the rows that the nodes would reject."""
     rejections: Rejections = {}
     # A million expired rows all have the same reason, whose copies would take most of the memory.
     reasons: dict[Reason, Reason] = {}
-    with show_progress(f"Checking {row_count:,} rows", row_count) as advance:
-        for batch in row_batches:
-            for row, reason in check_batch(counters, batch, replace=replace):
-                rejections[row] = reasons.setdefault(reason, reason)
-            advance(len(batch))
+
+    def check_batch(batch: list[AnyRow]) -> None:
+        for row, reason in runner.counters.check_batch(batch, mode).rejected:
+            rejections[row] = reasons.setdefault(reason, reason)
+
+    runner.check(row_batches, check_batch)
     return rejections
 
 
-def fail_if_midnights_move(counters: Counters, rows: Iterable[Row], midnights: Midnights) -> None:
-    """Exit if a row at midnight is in one window as an instant, and in another as a date.
+def refuse_moving_midnights(counters: Counters, rows: Iterable[Row], midnights: Midnights) -> None:
+    """Stop if a row at midnight is in one window as an instant, and in another as a date.
 
     The nodes must have accepted the rows, which have their instants.
     """
@@ -113,4 +117,4 @@ def fail_if_midnights_move(counters: Counters, rows: Iterable[Row], midnights: M
         for row in rows:
             date = midnights.dates.get(row.at)
             if date and row.name.endswith(CALENDAR_UNITS) and moves(row, date):
-                fail(ExitStatus.REFUSED, midnights.describe_ambiguity(), NOTHING_IMPORTED)
+                raise Stop(midnights.describe_ambiguity(), NOTHING_IMPORTED)

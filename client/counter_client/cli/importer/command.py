@@ -7,14 +7,14 @@ anything, it works in five steps:
 2. Fail if the import's key belongs to other rows or, without --add or --set, if a counter exists.
 3. Send each batch as a dry run, to learn which rows the nodes would reject.
 4. Write the batches in order.
-5. Wait until the writes would survive a crash; see ../bulk.py.
+5. Wait until the writes would survive a crash; see ../bulk/barriers.py.
 
 An import does not record its progress, so the user finishes an interrupted one by running it again.
 With --set, writing a row twice does no harm. Any other import has a key, by which the nodes
 recognize the batches that they have already added; see key.py.
 """
 
-from contextlib import AbstractContextManager
+from functools import partial
 from typing import TextIO
 
 import click
@@ -23,31 +23,24 @@ from ...keys import MAX_KEY_TTL_S, MIN_KEY_TTL_S
 from ...problems import Problem
 from ...values import Row, batches
 from ..base import main
-from ..bulk import BulkClient, BulkCommand, before_writing, confirm_writes
+from ..bulk.runner import RUN_AGAIN, BulkCommand, Runner, Wording
 from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.midnights import Midnights
-from ..output import NOTHING_IMPORTED, advise_retry, show_progress, warn
+from ..output import NOTHING_IMPORTED, show_progress, warn
 from .checking import (
-    fail_because_counters_exist,
-    fail_if_midnights_move,
     find_existing_counters,
     find_rejections,
+    refuse_existing_counters,
+    refuse_moving_midnights,
 )
 from .key import DEFAULT_TTL_S, bind_key, check_key, create_key
-from .rejections import (
-    HOW_TO_CORRECT,
-    Rejections,
-    fail_because_rows_are_rejected,
-    warn_of_rejections,
-)
-from .set_windows import add_up_shared_windows, fail_if_a_window_is_partly_rejected, list_suspects
-from .summary import Outcome, report
-from .writing import add_batches, set_batches
-
-RUN_AGAIN = "run the same command again"
+from .rejections import HOW_TO_CORRECT, Rejections, refuse_rejected_rows, warn_of_rejections
+from .set_windows import add_up_shared_windows, list_suspects, refuse_partly_rejected_windows
+from .summary import Outcome, Summary, report
+from .writing import Adder, send_atomically
 
 
-@main.command("import", cls=BulkCommand)
+@main.command("import", cls=BulkCommand, wording=Wording("import", "Importing", "imported", "rows"))
 @click.argument("file", type=CSV_FILE, default="-")
 @click.option("--add", is_flag=True, help="Add to existing counters. This needs --key.")
 @click.option("--key", metavar="NAME", help="A name for the data, such as usage-2027-01-03.")
@@ -62,7 +55,7 @@ RUN_AGAIN = "run the same command again"
 @click.option("--dry-run", is_flag=True, help="Only check whether the nodes accept the rows.")
 def import_(
     *,
-    counters: BulkClient,
+    runner: Runner,
     file: TextIO,
     add: bool,
     key: str | None,
@@ -90,27 +83,19 @@ def import_(
     if key_ttl and replace:
         raise click.UsageError("--set has no key; remove --key-ttl")
 
-    with before_importing(RUN_AGAIN):
-        rows, midnights = read_rows(file)
-    if replace:
-        set_rows(counters, rows, skip_rejected=skip_rejected, dry_run=dry_run)
-    else:
-        ttl_s = key_ttl or DEFAULT_TTL_S
-        add_rows(
-            counters, rows, midnights, key, ttl_s, skip_rejected=skip_rejected, dry_run=dry_run
-        )
-
-
-def read_rows(file: TextIO) -> tuple[list[Row], Midnights]:
-    """Return one row for each name and time, in the file's order, and how midnights were read."""
     table = read_file(file, NOTHING_IMPORTED)
     if table.unfinished_line:
         warn(HOW_TO_CORRECT)
-    return table.take_rows(), table.midnights
+    rows, midnights = table.take_rows(), table.midnights
+    if replace:
+        set_rows(runner, rows, skip_rejected=skip_rejected, dry_run=dry_run)
+    else:
+        ttl_s = key_ttl or DEFAULT_TTL_S
+        add_rows(runner, rows, midnights, key, ttl_s, skip_rejected=skip_rejected, dry_run=dry_run)
 
 
 def add_rows(
-    counters: BulkClient,
+    runner: Runner,
     rows: list[Row],
     midnights: Midnights,
     key_name: str | None,
@@ -120,95 +105,80 @@ def add_rows(
     dry_run: bool,
 ) -> None:
     """Import with --add and the --key `key_name` or, if that is None, with neither option."""
-    is_first_load = key_name is None
-    with before_importing(RUN_AGAIN), show_progress(f"Preparing {len(rows):,} rows"):
+    counters = runner.counters
+    with show_progress(f"Preparing {len(rows):,} rows"):
         # Every run must form the same batches, even if its file has the rows in another order.
         rows.sort(key=tuple)  # Python compares plain tuples much faster.
         row_batches = list(batches(rows))
         key = create_key(counters, key_name, ttl_s, row_batches)
         is_rerun = check_key(counters, key)
 
-    rerun = f"run the same command with {key.options}" if is_first_load else RUN_AGAIN
-    if is_first_load:
-        # --add skips this lookup, so advise it only for an import that has passed the lookup once.
-        with before_importing(rerun if is_rerun else RUN_AGAIN):
-            with show_progress("Looking for existing counters"):
-                existing_names = find_existing_counters(counters, {row.name for row in rows})
-        if existing_names:
-            fail_because_counters_exist(existing_names, key, is_rerun=is_rerun)
+    rerun = RUN_AGAIN
+    if key_name is None:
+        # --add skips the lookup, so advise it only for an import that has passed the lookup once.
+        rerun = f"run the same command with {key.options}"
+        runner.remedy = rerun if is_rerun else RUN_AGAIN
+        refuse_existing_counters(counters, rows, key, is_rerun=is_rerun)
+        runner.remedy = RUN_AGAIN if dry_run else rerun
 
-    with before_importing(RUN_AGAIN if dry_run else rerun):
-        rejections = find_rejections(counters, row_batches, replace=False)
-        # A token's keys are kept apart by the names that it may write. If it skipped the others, a
-        # run with a wider token would not recognize its batches, and add them again.
-        has_forbidden_rows = any(
-            reason.type == Problem.NOT_ALLOWED for reason in rejections.values()
-        )
-        can_skip = len(rejections) < len(rows) and not has_forbidden_rows
-        if rejections and not (can_skip and skip_rejected):
-            fail_because_rows_are_rejected(
-                rejections, add=not is_first_load, replace=False, can_skip=can_skip
-            )
-        if midnights.are_ambiguous:
-            accepted = (row for row in rows if row not in rejections)
-            fail_if_midnights_move(counters, accepted, midnights)
-        if dry_run:
-            print_dry_run(len(rows) - len(rejections), rejections)
-            if is_rerun:
-                warn("an earlier run with this key has already added some or all of these rows")
-            return
-        if rows:
-            bind_key(counters, key)
+    rejections = find_rejections(runner, row_batches, "add")
+    # A token's keys are kept apart by the names that it may write. If it skipped the others, a run
+    # with a wider token would not recognize its batches, and add them again.
+    has_forbidden_rows = any(reason.type == Problem.NOT_ALLOWED for reason in rejections.values())
+    can_skip = len(rejections) < len(rows) and not has_forbidden_rows
+    if rejections and not (can_skip and skip_rejected):
+        refuse_rejected_rows(rejections, add=key_name is not None, replace=False, can_skip=can_skip)
+    if midnights.are_ambiguous:
+        refuse_moving_midnights(counters, (row for row in rows if row not in rejections), midnights)
+    if dry_run:
+        print_dry_run(len(rows) - len(rejections), rejections)
+        if is_rerun:
+            warn("an earlier run with this key has already added some or all of these rows")
+        return
+    if rows:
+        bind_key(counters, key)
 
-    remedy = f"{rerun}, within {describe_duration(ttl_s)} of the first run"
-    with advise_retry(f"stopped; to finish, {remedy}"):
-        summary = add_batches(counters, row_batches, key, skippable=rejections, remedy=remedy)
-        confirm_writes(counters, remedy)
-        report(summary, rerun, replace=False, skip_rejected=skip_rejected)
+    duration = "a week" if ttl_s == DEFAULT_TTL_S else f"{ttl_s:,} seconds"
+    runner.remedy = f"{rerun}, within {duration} of the first run"
+    adder = Adder(counters, row_batches, key, skippable=rejections)
+    runner.write(row_batches, adder.add_next)
+    runner.confirm()
+    report(adder.summary, rerun, replace=False, skip_rejected=skip_rejected)
 
 
-def set_rows(counters: BulkClient, rows: list[Row], *, skip_rejected: bool, dry_run: bool) -> None:
+def set_rows(runner: Runner, rows: list[Row], *, skip_rejected: bool, dry_run: bool) -> None:
     """Import with --set."""
-    with before_importing(RUN_AGAIN):
-        with show_progress(f"Preparing {len(rows):,} rows"):
-            row_batches = list(batches(rows))
-            # This lookup is needed only for its side effect. It is a fresh read, so the node first
-            # fetches every peer's counts, or fails. --set replaces only the counts that the node
-            # has seen, and any others would later be added on top of the new values.
-            find_existing_counters(counters, {row.name for row in rows})
+    counters = runner.counters
+    with show_progress(f"Preparing {len(rows):,} rows"):
+        row_batches = list(batches(rows))
+        # This lookup is needed only for its side effect. It is a fresh read, so the node first
+        # fetches every peer's counts, or fails. --set replaces only the counts that the node has
+        # seen, and any others would later be added on top of the new values.
+        find_existing_counters(counters, {row.name for row in rows})
 
-        rejections = find_rejections(counters, row_batches, replace=True)
-        accepted = [row for row in rows if row not in rejections]
-        if rejections and accepted and skip_rejected:
-            fail_if_a_window_is_partly_rejected(counters, accepted, rejections)
-        elif rejections:
-            # Suggest --skip-rejected only if it is plainly safe. Checking may take a request a row.
-            can_skip = bool(accepted) and not list_suspects(accepted, rejections)
-            fail_because_rows_are_rejected(rejections, add=False, replace=True, can_skip=can_skip)
+    rejections = find_rejections(runner, row_batches, "set")
+    accepted = [row for row in rows if row not in rejections]
+    if rejections and accepted and skip_rejected:
+        refuse_partly_rejected_windows(counters, accepted, rejections)
+    elif rejections:
+        # Suggest --skip-rejected only if it is plainly safe. Checking may take a request a row.
+        can_skip = bool(accepted) and not list_suspects(accepted, rejections)
+        refuse_rejected_rows(rejections, add=False, replace=True, can_skip=can_skip)
 
-        accepted = add_up_shared_windows(counters, accepted)
-        if dry_run:
-            print_dry_run(len(accepted), rejections)
-            return
-        if len(accepted) < len(rows):
-            row_batches = list(batches(accepted))
+    accepted = add_up_shared_windows(counters, accepted)
+    if dry_run:
+        print_dry_run(len(accepted), rejections)
+        return
+    if len(accepted) < len(rows):
+        row_batches = list(batches(accepted))
 
-    with advise_retry(f"stopped; to finish, {RUN_AGAIN}"):
-        summary = set_batches(counters, row_batches, RUN_AGAIN)
-        summary.record(Outcome.IMPORTED, len(rejections), rejections)
-        confirm_writes(counters, RUN_AGAIN)
-        report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
-
-
-def before_importing(remedy: str) -> AbstractContextManager[None]:
-    """Return the context of a step that writes no rows. `remedy` says how to try again."""
-    return before_writing(f"{NOTHING_IMPORTED}; to import the rows, {remedy}")
+    runner.write(row_batches, partial(send_atomically, counters, mode="set"))
+    runner.confirm()
+    summary = Summary()
+    summary.record(Outcome.IMPORTED, len(accepted) + len(rejections), rejections)
+    report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
 
 
 def print_dry_run(row_count: int, rejections: Rejections) -> None:
     click.echo(f"rows to import: {row_count:,}")
     warn_of_rejections(rejections)
-
-
-def describe_duration(seconds: int) -> str:
-    return "a week" if seconds == DEFAULT_TTL_S else f"{seconds:,} seconds"

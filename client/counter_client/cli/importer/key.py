@@ -17,15 +17,17 @@ import json
 import shlex
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import Any, NoReturn
+from typing import Any
 
 from ...errors import CounterError
 from ...keys import MAX_KEY_TTL_S
 from ...names import common_prefix
 from ...problems import Problem
 from ...values import AnyRow, Receipt, Row
-from ..bulk import BulkClient, wait_for_copy
-from ..output import NOTHING_IMPORTED, ExitStatus, fail, warn
+from ..bulk.barriers import wait_for_copy
+from ..bulk.client import BulkClient
+from ..bulk.runner import Stop
+from ..output import NOTHING_IMPORTED, warn
 from .rejections import HOW_TO_CORRECT
 
 DEFAULT_TTL_S = 7 * 86_400
@@ -95,7 +97,7 @@ def list_key_prefixes(names: set[str], write_prefixes: list[str]) -> list[str]:
 
 
 def check_key(counters: BulkClient, key: ImportKey) -> bool:
-    """Return whether a key is already bound to its rows, or exit if it is bound to others.
+    """Return whether a key is already bound to its rows, or stop if it is bound to others.
 
     This changes nothing. A node ignores the idempotency key of a dry run, so this sends the real
     request, but dates it long ago. A node that knows the key responds as it would to any retry, and
@@ -112,7 +114,7 @@ def check_key(counters: BulkClient, key: ImportKey) -> bool:
 
 
 def bind_key(counters: BulkClient, key: ImportKey) -> None:
-    """Bind a key to its rows in a way that survives a crash, or exit if it is bound to others."""
+    """Bind a key to its rows in a way that survives a crash, or stop if it is bound to others."""
     for prefix in key.prefixes:
         send_binding(counters, key, prefix)
     if counters.transport.written_name:
@@ -127,21 +129,16 @@ def send_binding(counters: BulkClient, key: ImportKey, prefix: str, **options: A
     try:
         return counters.write_rows([row], key=idempotency_key, key_ttl=key.ttl_s, **options)
     except CounterError as error:
-        if find_last_problem(error) == Problem.KEY_REUSED:
-            fail_because_key_is_taken(key)
-        raise
-
-
-def find_last_problem(error: CounterError) -> str:
-    """Return the problem type of a write's last attempt, even if an earlier one has timed out."""
-    return error.__cause__.type if isinstance(error.__cause__, CounterError) else error.type
-
-
-def fail_because_key_is_taken(key: ImportKey) -> NoReturn:
-    fail(
-        ExitStatus.REFUSED,
+        if find_last_problem(error) != Problem.KEY_REUSED:
+            raise
+    raise Stop(
         f"the key {shlex.quote(key.name)} belongs to an earlier import of other rows",
         f"{NOTHING_IMPORTED}; with a new key, any rows that both files have would count twice",
         "if the earlier import has stopped, finish it first, by running it again with its own file",
         HOW_TO_CORRECT,
     )
+
+
+def find_last_problem(error: CounterError) -> str:
+    """Return the problem type of a write's last attempt, even if an earlier one has timed out."""
+    return error.__cause__.type if isinstance(error.__cause__, CounterError) else error.type

@@ -5,9 +5,11 @@ from collections.abc import Container, Iterable
 from itertools import islice
 from typing import NoReturn
 
+from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Reason, Rejection
-from ..output import NOTHING_IMPORTED, ExitStatus, excerpt, fail, is_terminal, warn
+from ..bulk.runner import Stop
+from ..output import NOTHING_IMPORTED, excerpt, is_terminal, warn
 
 MAX_SHOWN_AT_TERMINAL = 20
 MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
@@ -29,10 +31,10 @@ ONE_ROW_PER_WINDOW = "--set needs one row for each window, dated at the window's
 Rejections = dict[AnyRow, Reason]
 
 
-def fail_because_rows_are_rejected(
+def refuse_rejected_rows(
     rejections: Rejections, *, add: bool, replace: bool, can_skip: bool
 ) -> NoReturn:
-    """List the rejected rows, and exit with the advice that suits their reasons."""
+    """List the rejected rows, and stop with the advice that suits their reasons."""
     problems = {reason.type for reason in rejections.values()}
     remedies = sorted({ADVICE_BY_PROBLEM.get(problem, CORRECT_THE_FILE) for problem in problems})
     advice = " and ".join(remedies)
@@ -46,17 +48,16 @@ def fail_because_rows_are_rejected(
         if replace:
             notes = [ONE_ROW_PER_WINDOW, HOW_TO_CORRECT]
     warn_of_rejections(rejections)
-    fail(ExitStatus.REFUSED, f"{NOTHING_IMPORTED}; {advice}", *notes)
+    raise Stop(f"{NOTHING_IMPORTED}; {advice}", *notes)
 
 
-def fail_on_new_rejections(
-    rejections: list[Rejection], skippable: Container[AnyRow], advice: str
-) -> None:
-    """Exit if a node rejects any rows other than the skippable ones."""
+def refuse_new_rejections(rejections: list[Rejection], skippable: Container[AnyRow] = ()) -> None:
+    """If a node rejects any rows other than the skippable ones, list them and raise `Refused`."""
     new_rejections = [(row, reason) for row, reason in rejections if row not in skippable]
+    for rejection in new_rejections:
+        warn(describe_rejection(rejection))
     if new_rejections:
-        total = f"rows rejected: {len(new_rejections):,}"
-        fail(ExitStatus.MAY_HAVE_COUNTED, *map(describe_rejection, new_rejections), total, advice)
+        raise Refused(f"rows rejected: {len(new_rejections):,}")
 
 
 def warn_of_rejections(rejections: Rejections, rerun: str = "run the same command") -> None:

@@ -13,7 +13,8 @@ from ...client import Counters
 from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow
-from ..output import NOTHING_IMPORTED, ExitStatus, fail
+from ..bulk.runner import Stop
+from ..output import NOTHING_IMPORTED
 from .checking import find_existing_counters
 
 
@@ -30,12 +31,11 @@ def find_missing_counters(counters: Counters, names: set[str]) -> set[str]:
         raise
 
 
-def fail_if_all_counters_are_missing(counters: Counters, row_batches: list[list[AnyRow]]) -> None:
-    """Exit if none of the file's counters exists, although a node has replayed its first rows."""
+def refuse_if_all_are_missing(counters: Counters, row_batches: list[list[AnyRow]]) -> None:
+    """Stop if none of the file's counters exists, although a node has replayed its first rows."""
     names = {row.name for batch in row_batches for row in batch}
     if find_missing_counters(counters, names) == names:
-        fail(
-            ExitStatus.REFUSED,
+        raise Stop(
             "an earlier run imported these rows, and their counters were reset or deleted since",
             f"{NOTHING_IMPORTED}; to load the rows again, use --add with a new --key",
         )

@@ -19,7 +19,8 @@ from ...errors import Refused
 from ...names import has_windows, is_unique
 from ...problems import Problem
 from ...values import AnyRow, Row
-from ..output import NOTHING_IMPORTED, ExitStatus, fail, show_progress
+from ..bulk.runner import Stop
+from ..output import NOTHING_IMPORTED, show_progress
 from .checking import Window, WindowFinder
 from .rejections import (
     HOW_TO_CORRECT,
@@ -53,16 +54,15 @@ def add_up_shared_windows(counters: Counters, rows: list[Row]) -> list[Row]:
     return [row for row in rows if row.name not in mixed_names] + list(sums.values())
 
 
-def fail_if_a_window_is_partly_rejected(
+def refuse_partly_rejected_windows(
     counters: Counters, accepted: list[Row], rejections: Rejections
 ) -> None:
-    """Exit if a rejected row is in the same window as a row that would be set."""
+    """Stop if a rejected row is in the same window as a row that would be set."""
     with show_progress("Comparing the rejected rows with the others"):
         row = find_partly_rejected_window(counters, accepted, rejections)
     if row:
         warn_of_rejections(rejections)
-        fail(
-            ExitStatus.REFUSED,
+        raise Stop(
             f"the window of {describe_row(row)} would be set without its rejected rows",
             f"{NOTHING_IMPORTED}; {ONE_ROW_PER_WINDOW}",
             HOW_TO_CORRECT,

@@ -4,7 +4,8 @@ import enum
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ..output import ExitStatus, excerpt, fail, print_write_result, warn
+from ..bulk.runner import Stop
+from ..output import excerpt, print_write_result, warn
 from .rejections import Rejections, warn_of_each, warn_of_rejections
 
 ADDED_EARLIER = (
@@ -79,16 +80,6 @@ class Summary:
             self.erased_names |= missing
             self.retried_names.clear()
 
-    @property
-    def failure_status(self) -> ExitStatus:
-        """The exit status of an import that fails now. REFUSED means that nothing has counted."""
-        has_counted = self.outcomes[Outcome.IMPORTED] > 0
-        return ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED
-
-    def advise_on_stop(self, remedy: str) -> str:
-        """Return the last line of an import that stops now. `remedy` says how to finish it."""
-        return f"stopped after {self.outcomes.total():,} rows; to finish, {remedy}"
-
 
 def report(summary: Summary, rerun: str, *, replace: bool, skip_rejected: bool) -> None:
     """Print the result of an import, and fail if rows may be missing without --skip-rejected."""
@@ -106,7 +97,7 @@ def report(summary: Summary, rerun: str, *, replace: bool, skip_rejected: bool) 
 
     if outcomes[Outcome.ADDED_OR_SKIPPED_EARLIER]:
         if not skip_rejected:
-            fail(summary.failure_status, SKIPPED_EARLIER)
+            raise Stop(SKIPPED_EARLIER)
         warn(SKIPPED_EARLIER)
     elif outcomes[Outcome.ADDED_EARLIER] and not outcomes[Outcome.IMPORTED]:
         warn(ADDED_EARLIER)
@@ -121,4 +112,4 @@ def report_erased_counters(summary: Summary) -> None:
         f" of {len(summary.earlier_names):,}"
     )
     if len(names) > len(summary.earlier_names) / 2:
-        fail(summary.failure_status, *HOW_TO_START_OVER)
+        raise Stop(*HOW_TO_START_OVER)

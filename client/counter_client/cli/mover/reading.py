@@ -11,7 +11,7 @@ from ...errors import MayHaveCounted, Refused, Unreachable
 from ...names import is_unique
 from ...transport.messages import Request
 from ...values import Row, Time
-from ..bulk import BulkClient
+from ..bulk.client import BulkClient
 from ..output import excerpt, show_progress
 from ..windows import CALENDAR_UNITS
 from .renaming import Renaming

@@ -3,14 +3,13 @@
 import bz2
 import gzip
 import io
-import itertools
 import lzma
 import os
 import subprocess
 import sys
 
 import pytest
-from counter_client import Counters, Unreachable
+from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from log_lines import caddy_line, day, log_line
 
@@ -183,15 +182,15 @@ def test_replace_asks_before_it_may_lose_counts(load, counters, stored, other_li
 
 def test_a_second_run_finishes_an_interrupted_day(load, counters, monkeypatch):
     lines = [log_line(f"/{page}") for page in range(1500)]
-    write_rows = Counters.write_rows
+    send_batch = BulkClient.send_batch
 
     def interrupt_after_first_write(*arguments, **options):
         if list_counts(counters):
             raise KeyboardInterrupt
-        return write_rows(*arguments, **options)
+        return send_batch(*arguments, **options)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Counters, "write_rows", interrupt_after_first_write)
+        patch.setattr(BulkClient, "send_batch", interrupt_after_first_write)
         assert load(lines).status == 130
     assert load(lines).status == 0
     assert list(list_counts(counters).values()) == [1] * 1500
@@ -272,22 +271,6 @@ def test_a_closed_pipe_does_not_cancel_the_import(run, counters):
     os.close(reader)
     with open(writer, "w") as pipe:
         subprocess.run([*command, "import-log"], input=log_line().encode(), stdout=pipe, check=True)
-    assert list_counts(counters) == {ABOUT: 1}
-
-
-def test_an_import_waits_for_an_overloaded_node(load, counters, monkeypatch, one_attempt):
-    overloaded = Unreachable("busy")
-    overloaded.type = "/problems/overloaded"
-    is_shed = itertools.cycle([True, False])  # both the dry run and the write
-    write_rows = Counters.write_rows
-
-    def shed_or_write(*arguments, **options):
-        if next(is_shed):
-            raise overloaded
-        return write_rows(*arguments, **options)
-
-    monkeypatch.setattr(Counters, "write_rows", shed_or_write)
-    assert load([log_line("/about")], SITE).stderr.count("overloaded") == 2
     assert list_counts(counters) == {ABOUT: 1}
 
 

@@ -5,6 +5,7 @@ import time
 
 import pytest
 from counter_client import Counters, Unreachable
+from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from import_options import add, advised
 from log_lines import day
@@ -43,7 +44,7 @@ def test_corrected_file_is_added_to_a_counter_that_was_deleted(run, load):
 
 def test_a_first_import_succeeds_although_its_batch_is_sent_twice(run, load, monkeypatch):
     """Neither a zero nor a skipped row creates a counter, and the first node may be gone."""
-    write_rows = Counters.write_rows
+    send_batch = BulkClient.send_batch
     counts = Counters.counts
 
     def fail_if_fresh(counters, prefix, *, fresh):
@@ -52,12 +53,11 @@ def test_a_first_import_succeeds_although_its_batch_is_sent_twice(run, load, mon
         return counts(counters, prefix)
 
     def send_twice(counters, rows, **options):
-        if rows[0].amount:
-            monkeypatch.setattr(Counters, "counts", fail_if_fresh)
-        write_rows(counters, rows, **options)
-        return write_rows(counters, rows, **options)
+        monkeypatch.setattr(Counters, "counts", fail_if_fresh)
+        send_batch(counters, rows, **options)
+        return send_batch(counters, rows, **options)
 
-    monkeypatch.setattr(Counters, "write_rows", send_twice)
+    monkeypatch.setattr(BulkClient, "send_batch", send_twice)
     lines = [f"twice/a@24h,{day(0)},5", "twice/zero,0", "twice/old@1d,2001-01-01,1"]
     assert load(*lines, options=["--skip-rejected"]).status == 0
     assert run("get", "twice/a@1d").stdout == "5\n"
@@ -129,15 +129,14 @@ def test_import_that_fills_the_node_resumes_once_there_is_room(run, load, monkey
 
 
 def test_simultaneous_imports_count_once(run, load, monkeypatch):
-    write_rows = Counters.write_rows
+    check_batch = BulkClient.check_batch
 
-    def let_another_import_finish_first(counters, rows, **options):
-        if options.get("dry_run"):
-            monkeypatch.setattr(Counters, "write_rows", write_rows)
-            load("raced,5")
-        return write_rows(counters, rows, **options)
+    def let_another_import_finish_first(*arguments):
+        monkeypatch.setattr(BulkClient, "check_batch", check_batch)
+        load("raced,5")
+        return check_batch(*arguments)
 
-    monkeypatch.setattr(Counters, "write_rows", let_another_import_finish_first)
+    monkeypatch.setattr(BulkClient, "check_batch", let_another_import_finish_first)
     assert "an earlier run" in load("raced,5").stderr
     assert run("get", "raced").stdout == "5\n"
 

@@ -4,9 +4,11 @@ import re
 import signal
 
 import pytest
-from counter_client import Counters, MayHaveCounted, NotSafeYet, Row
+from counter_client import MayHaveCounted, NotSafeYet
+from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from counter_client.transport.node import Node
+from counter_client.transport.transport import Transport
 from counter_client.values import Reason
 from import_options import add, advised
 from log_lines import day
@@ -31,16 +33,16 @@ def empty_node(run, monkeypatch, node_options):
 
 def stop_import(load, monkeypatch, stop, options=(), lines=LINES):
     """Import the lines, and call `stop` once the node has counted the second batch."""
-    write_rows = Counters.write_rows
+    send_batch = BulkClient.send_batch
 
-    def write_and_stop(counters, rows, **options):
-        receipt = write_rows(counters, rows, **options)
-        if rows[0].name == "shop/1000" and not options.get("dry_run"):
+    def send_and_stop(counters, rows, *arguments, **options):
+        result = send_batch(counters, rows, *arguments, **options)
+        if rows[0].name == "shop/1000":
             stop()
-        return receipt
+        return result
 
     with monkeypatch.context() as patch:
-        patch.setattr(Counters, "write_rows", write_and_stop)
+        patch.setattr(BulkClient, "send_batch", send_and_stop)
         return load(*lines, options=options)
 
 
@@ -99,14 +101,14 @@ def test_a_dry_run_says_that_the_rows_have_been_added(load):
 
 @pytest.mark.parametrize("options, ttl", [([], 604_800), (["--key-ttl", 3600], 3600)])
 def test_the_key_lasts_a_week_by_default(load, monkeypatch, options, ttl):
-    write_rows = Counters.write_rows
+    write = Transport.write
     ttls = set()
 
-    def record_ttl(counters, rows, **options):
+    def record_ttl(transport, request, **options):
         ttls.add(options.get("key_ttl"))
-        return write_rows(counters, rows, **options)
+        return write(transport, request, **options)
 
-    monkeypatch.setattr(Counters, "write_rows", record_ttl)
+    monkeypatch.setattr(Transport, "write", record_ttl)
     load("a,1", options=[*add(), *options])
     # The batches' keys last longer, so that they cannot expire in the middle of a rerun.
     assert ttls - {None} == {ttl, ttl + 900}
@@ -231,15 +233,14 @@ def test_a_rerun_names_a_deleted_counter_that_its_next_batch_recreates(run, load
 
 def test_a_rerun_that_fails_after_adding_rows_does_not_exit_with_1(run, load, monkeypatch):
     """The first run has skipped a row that the rerun would add, but cannot any more."""
+    check_batch = BulkClient.check_batch
+
+    def reject_one_row(counters, rows, *arguments):
+        rejected = [(row, Reason("not now")) for row in rows if row.name == "shop/0007"]
+        return check_batch(counters, rows, *arguments)._replace(rejected=rejected)
+
     with monkeypatch.context() as patch:
-        patch.setattr(
-            "counter_client.cli.importer.command.find_rejections",
-            lambda *_, **__: {Row("shop/0007", None, 1): Reason("the node is full")},
-        )
-        patch.setattr(
-            "counter_client.cli.importer.writing.check_batch",
-            lambda *_, **__: [(Row("shop/0007", None, 1), Reason("the node is full"))],
-        )
+        patch.setattr(BulkClient, "check_batch", reject_one_row)
         stop_import(load, monkeypatch, lose_response, options=[*add(), "--skip-rejected"])
     status, output, _ = load(*LINES, options=add())
     assert (status, output.splitlines()[0]) == (75, "rows imported: 500")

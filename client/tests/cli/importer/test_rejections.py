@@ -2,6 +2,7 @@
 
 import pytest
 from counter_client import Counters
+from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from import_options import add, advised
 from log_lines import day
@@ -113,18 +114,17 @@ def test_the_advice_for_a_file_that_was_cut_off_keeps_earlier_counts(run, load, 
 
 
 def test_an_import_can_be_finished_if_the_node_fills_during_a_write(run, load, monkeypatch):
-    write_rows = Counters.write_rows
+    send_batch = BulkClient.send_batch
     lines = ["a,1", "b,2", "c@1d,2001-01-01,3"]
 
     def fill_first(counters, rows, **options):
-        if rows[0].amount and not options.get("dry_run"):
-            counters.increment_many({"other": 1, "another": 1})
-        return write_rows(counters, rows, **options)
+        counters.increment_many({"other": 1, "another": 1})
+        return send_batch(counters, rows, **options)
 
     with run_node("--max-counters", "3") as url:
         monkeypatch.setenv("COUNTER_SERVERS", url)
         with monkeypatch.context() as patch:
-            patch.setattr(Counters, "write_rows", fill_first)
+            patch.setattr(BulkClient, "send_batch", fill_first)
             status, _, errors = load(*lines, options=["--skip-rejected"])
         assert (status, "--skip-rejected" in errors) == (75, True)
 

@@ -1,0 +1,178 @@
+"""Takes a bulk command through three phases, and tells the user how to finish if it stops.
+
+A bulk command needs many requests, so it is not atomic. Instead, it changes nothing until it has
+checked all that it can, and running it again finishes its work. In outline, each one is:
+
+    runner.check(batches, check_batch)    Ask the nodes whether they would accept the batches.
+    runner.write(batches, write_batch)    Send the batches, in order.
+    runner.confirm()                      Wait until the writes would survive a crash.
+
+The command itself only raises errors. The runner turns each into an exit status and advice:
+
+    stopped by            while checking    while writing    while confirming
+    a refusal             1                 75               75
+    an unreachable node   69                75               75
+    Ctrl-C or SIGTERM     130               130              130
+"""
+
+import enum
+import signal
+import traceback
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple, NoReturn, TypeVar
+
+import click
+
+from ...errors import CounterError, NotCounted, Refused
+from ...problems import Problem
+from ..base import Command, describe_error, status_of
+from ..output import ExitStatus, excerpt, exit_if_out_of_memory, fail, show_progress, warn
+from .barriers import wait_until_safe
+from .client import BulkClient
+
+RUN_AGAIN = "run the same command again"
+
+Batch = TypeVar("Batch", bound=Sequence[object])
+
+
+class Phase(enum.Enum):
+    CHECK = enum.auto()  # This includes whatever the command does first, such as reading a file.
+    WRITE = enum.auto()
+    CONFIRM = enum.auto()
+
+
+class Wording(NamedTuple):
+    """The words for a command's work, such as "import", "Importing", "imported" and "rows"."""
+
+    verb: str
+    doing: str
+    done: str
+    items: str
+
+
+class Stop(Exception):
+    """Ends a command that running again would not help. The arguments are the message's lines.
+
+    The lines include their own advice. The exit status is 1, or 75 if this run has changed a count.
+    """
+
+
+class Runner:
+    """One run of a bulk command.
+
+    Attributes:
+        counters: The client.
+        remedy: How to finish the work if it stops now. The command may change this at any time.
+    """
+
+    def __init__(self, counters: BulkClient, wording: Wording) -> None:
+        self.counters = counters
+        self.remedy = RUN_AGAIN
+        self._wording = wording
+        self._phase = Phase.CHECK
+        self._items_written = 0
+
+    def check(self, batches: Sequence[Batch], check_batch: Callable[[Batch], object]) -> None:
+        """Call `check_batch` with each batch. It must change no count."""
+        self._for_each(batches, check_batch, "Checking")
+
+    def write(self, batches: Sequence[Batch], write_batch: Callable[[Batch], object]) -> None:
+        """Call `write_batch` with each batch."""
+
+        def write_and_record(batch: Batch) -> None:
+            write_batch(batch)
+            self._items_written += len(batch)
+
+        self._phase = Phase.WRITE
+        self._for_each(batches, write_and_record, self._wording.doing)
+
+    def confirm(self) -> None:
+        """Wait until the writes would survive a crash, or warn if that cannot be arranged.
+
+        A run that has found nothing left to write must call this too. The run before it may have
+        stopped right here, and left its writes in the memory of a single node.
+        """
+        self._phase = Phase.CONFIRM
+        try:
+            with show_progress("Waiting until the writes are safe"):
+                wait_until_safe(self.counters)
+        except CounterError as error:
+            if error.type != Problem.TOKEN_MISSING:  # Anonymous callers may not wait for a write.
+                raise
+            warn(f"cannot check the writes without a token; if a node has crashed, {self.remedy}")
+
+    def _for_each(
+        self, batches: Sequence[Batch], handle: Callable[[Batch], object], activity: str
+    ) -> None:
+        total = sum(map(len, batches))
+        with show_progress(f"{activity} {total:,} {self._wording.items}", total) as advance:
+            for batch in batches:
+                handle(batch)
+                advance(len(batch))
+
+    # Stopping
+
+    def run(self, command: Callable[[], None]) -> None:
+        """Call a command's function. If anything stops it, exit with a status and advice."""
+        try:
+            command()
+        except KeyboardInterrupt:
+            fail(ExitStatus.INTERRUPTED, self._advise(self._phase))
+        except Stop as stop:
+            has_counted = self.counters.has_counted
+            fail(ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED, *stop.args)
+        except CounterError as error:
+            self._fail_after_request(error)
+        except Exception as error:  # A traceback would exit with 1, for "nothing was counted".
+            traceback.clear_frames(error.__traceback__)  # Free the rows, or printing may fail too.
+            has_written = bool(self.counters.transport.last_ids)
+            is_bad_argument = isinstance(error, OSError | ValueError) and not has_written
+            if self._phase is Phase.CHECK or is_bad_argument:
+                raise
+            cause = "out of memory" if isinstance(error, MemoryError) else excerpt(repr(error))
+            advice = self._advise(self._phase)
+            fail(ExitStatus.MAY_HAVE_COUNTED, f"unexpected error: {cause}", advice)
+
+    def _fail_after_request(self, error: CounterError) -> NoReturn:
+        status, lines, phase = ExitStatus.MAY_HAVE_COUNTED, describe_error(error), self._phase
+        if phase is Phase.CHECK:  # No count has changed, even if a dry run has had no response.
+            status = status_of(error) if isinstance(error, Refused) else ExitStatus.UNREACHABLE
+        elif phase is Phase.CONFIRM and error.type == Problem.NOT_ARRIVED:
+            lines = ["some writes cannot be found; a node may have crashed and lost them"]
+        elif phase is Phase.CONFIRM:
+            lines[0] = f"all writes were accepted, but confirming them failed: {lines[0]}"
+        elif self._wording.verb == "delete" and not self._items_written:
+            status = status_of(error)
+            phase = Phase.CHECK if isinstance(error, NotCounted) else phase
+        fail(status, *lines, self._advise(phase))
+
+    def _advise(self, phase: Phase) -> str:
+        """Return the last line of a command that has stopped in a phase."""
+        verb, _doing, done, items = self._wording
+        match phase:
+            case Phase.CHECK:
+                return f"nothing was {done}; to {verb} the {items}, {self.remedy}"
+            case Phase.WRITE:
+                return f"stopped after {self._items_written:,} {items}; to finish, {self.remedy}"
+            case Phase.CONFIRM:
+                return f"to make sure that nothing is missing, {self.remedy}"
+
+
+class BulkCommand(Command):
+    """A subcommand whose function receives a `Runner` as `runner`, instead of a client."""
+
+    client_class = BulkClient
+
+    def __init__(self, *args: Any, wording: Wording, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.wording = wording
+
+    def run(self, ctx: click.Context) -> None:
+        runner = ctx.params["runner"] = Runner(ctx.params.pop("counters"), self.wording)
+        previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+        try:
+            with exit_if_out_of_memory():
+                runner.run(partial(super().run, ctx))
+        finally:
+            signal.signal(signal.SIGTERM, previous_handler)
