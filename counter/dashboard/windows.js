@@ -88,6 +88,15 @@ export class Width {
     return {start: this.floor(time), end: this.floor(time, 1)};
   }
 
+  /** Return the number of windows from the one with a label through `now`, which is GET /time. */
+  countSince(label, now) {
+    // Hours and smaller units follow Unix time, so that a change of the wall clock cannot skip any.
+    const [first, last] = this.followsCalendar
+      ? [parseWallClock(label), parseWallClock(now.local)]
+      : [Date.parse(label), Date.parse(now.local)];
+    return this.windowAt(last) - this.windowAt(first) + 1;
+  }
+
   /** Return the API parameters {from, to} for the windows that overlap a range of whole days. */
   toQuery(days, timeZone) {
     if (this.followsCalendar) {

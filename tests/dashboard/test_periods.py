@@ -116,6 +116,42 @@ def test_period_is_cut_to_the_shortest_of_several_keep_rules(page, start_at, mon
     assert card["notes"] == ["Counts are kept only since 25 Nov 2026."]
 
 
+def test_period_that_is_cut_short_can_be_downloaded(page, start_at):
+    node = start_at("2026-12-15T12:00+00:00", keep=["a/short@1d=3"])
+    count(node, "a/short@1d", {"2026-12-13": 1})
+    count(node, "a/long@1d", {"2026-12-12": 2, "2026-12-11": 100})
+    page.open(node, "period=this-month&match=a/*@1d")
+    assert page.download() == [
+        "name,start,count",
+        "a/long@1d,2026-12-12T00:00:00Z,2",
+        "a/short@1d,2026-12-13T00:00:00Z,1",
+    ]
+
+
+def test_kept_hours_are_counted_across_a_change_of_the_wall_clock(page, start_at):
+    keep = ["a/short@1h=30"]
+    node = start_at("2026-03-09T12:30-07:00", time_zone="America/Los_Angeles", keep=keep)
+    count(node, "a/long@1h", {int(time.time()) - 3600 * n: 1 for n in range(72)})
+    node.post("/increment/a/short@1h")
+    assert read_card(page, node, "period=7-days")["total"] == "32"
+
+
+def test_seconds_are_shown_although_one_expires_before_each_request(page, noon, node, monkeypatch):
+    node.post("/increment/a/b@1s")
+    start_s, requests = time.time(), []
+    authenticate = node.app.tokens.authenticate
+
+    def authenticate_a_second_later(authorization):
+        requests.append(authorization)
+        return authenticate(authorization)
+
+    monkeypatch.setattr(time, "time", lambda: start_s + len(requests))
+    monkeypatch.setattr(node.app.tokens, "authenticate", authenticate_a_second_later)
+    card = read_card(page, node, "period=today&counter=a/b@1s")
+    [note] = card["notes"]
+    assert note.startswith("Only since 15 Dec 2026, ")
+
+
 def list_sums(page):
     """Return the query of each different request for a sum, from its parameter `from` on."""
     urls = page.browser.execute_script("return performance.getEntries().map(each => each.name)")
