@@ -22,38 +22,46 @@ const ESCAPED_CHARACTERS = [
 // Each slash that may be an escape doubles the number of requests, so only the last few are tried.
 const MAX_ESCAPED_SLASHES = 3;
 
-// The filter of the latest search, if it found nothing. The page repeats that search on every poll,
-// so the repeats skip the many spellings of its slashes.
-let unmatchedFilter = null;
+// The page repeats its search on every poll. If the latest search found nothing, this has its filter
+// and the number of such searches in a row.
+let misses = {filter: null, count: 0};
 
 /**
  * Return {groups, hasMore}, with a group for each first segment and width that a filter finds.
  * Throws ApiError.
  */
 export async function loadGroups(get, filter, limit) {
-  if (filter !== unmatchedFilter) unmatchedFilter = null;
+  const missCount = filter === misses.filter ? misses.count : 0;
 
   const searches = [];
-  for (const patterns of listSearches(filter, {isRepeat: unmatchedFilter !== null})) {
+  for (const patterns of listSearches(filter, missCount)) {
     const search = await runSearch(get, patterns, limit);
-    if (search.groups.length > 0) return search;
+    if (search.groups.length > 0) {
+      misses = {filter, count: 0};
+      return search;
+    }
     searches.push(search);
   }
 
-  unmatchedFilter = filter;
+  misses = {filter, count: missCount + 1};
   const [asTyped] = searches;
   if (asTyped.refusal) throw asTyped.refusal;
   return asTyped;
 }
 
 /** Return the searches for a filter, with the most literal one first. Each is a list of patterns. */
-function listSearches(filter, {isRepeat}) {
+function listSearches(filter, missCount) {
   const [text, suffix = ""] = filter.split(BEFORE_SUFFIX);
   const ending = suffix || (text.endsWith("*") ? "" : "*");
   const spellings = new Set(ESCAPED_CHARACTERS.map(set => text.replace(set, percentEncode)));
   const patterns = [...spellings].map(spelling => spelling + ending);
 
-  const searches = isRepeat ? [patterns] : [patterns, patterns.flatMap(escapeSlashes)];
+  // Slashes have dozens of spellings, which is too many for every poll. So after a miss, each poll
+  // tries only the next one, and a name that is counted later still turns up.
+  const respelled = patterns.flatMap(escapeSlashes);
+  const isDue = (_pattern, index) => missCount === 0 || index === missCount % respelled.length;
+
+  const searches = [patterns, respelled.filter(isDue)];
   if (patterns[0].startsWith("*")) return searches;
   return searches.flatMap(search => [search, search.map(pattern => `*/${pattern}`)]);
 }
@@ -78,8 +86,9 @@ function escapeSlashes(pattern) {
 /**
  * Return {groups, hasMore, refusal} for the counters that match any of some patterns.
  *
- * One spelling may be too long, or outside the token's prefixes, while another is the right one. So
- * `refusal` is the node's ApiError only if it has refused all of the patterns.
+ * One spelling may be too long while another is the right one, so `refusal` is the node's ApiError
+ * only if all of the patterns are invalid. A pattern outside the token's prefixes merely finds
+ * nothing: "acme" is outside tokens/, but the user may mean tokens/acme.
  */
 async function runSearch(get, patterns, limit) {
   const refusals = [];
@@ -87,7 +96,8 @@ async function runSearch(get, patterns, limit) {
     try {
       return await get("counts", {match, by: 1, limit});
     } catch (error) {
-      if (error.status !== BAD_REQUEST && error.status !== FORBIDDEN) throw error;
+      if (error.status === FORBIDDEN) return {counts: {}, next: null};
+      if (error.status !== BAD_REQUEST) throw error;
       refusals[index] = error;
       return null;
     }

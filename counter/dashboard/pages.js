@@ -42,9 +42,11 @@ function findChosenGroup(view) {
 }
 
 async function loadOverview(get, view, permissions) {
-  const {groups, hasMore} = await loadGroups(get, view.filter, readLimit(view, TILE_LIMITS));
+  // The view keeps a final space, since removing it from the field would hinder typing "a b".
+  const filter = view.filter.trimEnd();
+  const {groups, hasMore} = await loadGroups(get, filter, readLimit(view, TILE_LIMITS));
   if (groups.length === 0) {
-    if (view.filter) throw new ApiError(NOT_FOUND, `no name starts with “${view.filter}”`);
+    if (filter) throw new ApiError(NOT_FOUND, `no name starts with “${filter}”`);
     groups.push(suggestCounter(permissions));
   }
 
@@ -54,13 +56,13 @@ async function loadOverview(get, view, permissions) {
 
   const sites = await loadSites(get, permissions);
   const period = await loadPeriod(get, view, groups);
-  const shownGroups = view.filter ? groups : await leaveOutBookkeeping(get, groups);
+  const shownGroups = filter ? groups : await leaveOutBookkeeping(get, groups);
   const options = {limit: ROWS_PER_TILE, interval: view.interval};
   const loadTileReport = group => loadReport(get, group, period, options);
   const reports = await Promise.all(shownGroups.map(loadTileReport));
 
   const elements = [styled("div", "tiles", ...createOrderedTiles(reports))];
-  if (sites.length > 0) elements.unshift(createSiteChoice(sites, view.filter));
+  if (sites.length > 0) elements.unshift(createSiteChoice(sites, filter));
   if (shownGroups.length < groups.length) elements.push(createBookkeepingLink());
   if (hasMore) elements.push(createShowMore(view, TILE_LIMITS));
   return {period: reports.some(followsPeriod) ? period : null, elements};

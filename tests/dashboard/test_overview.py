@@ -236,19 +236,37 @@ return performance.getEntriesByType("resource")
 """
 
 
-def test_filter_without_a_match_polls_without_respelling_its_slashes(page, node):
-    page.open(node, f"filter={quote('blog/2026/01/né x')}")
+def test_filter_without_a_match_polls_one_spelling_of_its_slashes_at_a_time(page, node):
+    as_typed = "blog/2026/01/né x*"
+    page.open(node, f"filter={quote(as_typed)}")
     page.browser.execute_script("performance.clearResourceTimings()")
-    wait_until(lambda: len(page.browser.execute_script(LIST_PATTERNS)) >= 8)
-    assert set(page.browser.execute_script(LIST_PATTERNS)) == {
-        "blog/2026/01/né x*",
-        "blog/2026/01/n%C3%A9%20x*",
-        "*/blog/2026/01/né x*",
-        "*/blog/2026/01/n%C3%A9%20x*",
-    }
+    wait_until(lambda: page.browser.execute_script(LIST_PATTERNS).count(as_typed) >= 3)
 
-    node.post("/increments", json={"views/blog/2026/01/n%C3%A9%20x@1d": 7})
+    patterns = page.browser.execute_script(LIST_PATTERNS)
+    respelled = [pattern for pattern in patterns if "%2F" in pattern]
+    # Each poll tries its spelling at the start of a name, and after the first segment.
+    assert len(respelled) <= 2 * (patterns.count(as_typed) + 1)
+
+
+@pytest.mark.parametrize(
+    "name", ["tokens/acme/openai/gpt", "tokens/acme/openai%2Fgpt", "acme%2Fopenai%2Fgpt"]
+)
+def test_filter_without_a_match_finds_a_name_that_is_counted_later(page, node, name):
+    page.open(node, "filter=acme/openai/gpt")
+    page.wait_for(".message", "No name starts with")
+    node.post("/increments", json={name: 7})
     page.wait_for(".total", "7")
+    node.post("/increments", json={name: 1})
+    page.wait_for(".total", "8")
+
+
+def test_filter_ignores_a_final_space_but_keeps_it_in_the_field(page, node):
+    node.post("/increments", json={"rock": 1, "rock%20on": 2, "pop": 4})
+    page.open(node)
+    page.find("#filter").send_keys("rock ")
+    wait_until(lambda: page.read_totals() == {"rock": "1", "rock on": "2"})
+    page.find("#filter").send_keys("o")
+    wait_until(lambda: page.read_totals() == {"rock on": "2"})
 
 
 def test_names_that_begin_with_a_slash_have_a_title(page, node):

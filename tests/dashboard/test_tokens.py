@@ -67,9 +67,10 @@ def test_limited_token_sees_and_downloads_its_prefix(page, node):
     ]
 
 
-def test_filter_outside_the_prefix_is_explained_without_signing_out(page, node):
-    sign_in(page, node, "shop", "filter=orders")
-    page.wait_for(".message", "may not read")
+@pytest.mark.parametrize("typed", ["orders", "c", "shop/c"])
+def test_filter_without_a_readable_match_is_a_plain_miss(page, node, typed):
+    sign_in(page, node, "shop", f"filter={typed}")
+    assert page.read(".message") == f"No name starts with “{typed}”."
     page.click("#cluster")
     wait_until(lambda: page.read_totals() == {"shop": "3"})
 
@@ -109,6 +110,12 @@ def test_empty_view_suggests_nothing_to_a_reader(page, start_node, tmp_path):
 def test_useless_token_is_explained(page, node, token, reason):
     sign_in(page, node, token)
     page.wait_for("#sign-in", reason)
+
+
+@pytest.mark.parametrize("pasted", ["Bearer shop", " bearer  shop "])
+def test_token_may_be_pasted_with_its_scheme(page, node, pasted):
+    sign_in(page, node, pasted)
+    assert page.read("#access") == "Limited to shop/"
 
 
 def test_signing_out_asks_for_a_token_again(page, node, axe):
