@@ -8,8 +8,10 @@ and nothing would show that the others are missing.
 Retentions that differ are no reason to fail, since the older windows may have no counts.
 """
 
+from collections.abc import Iterator
+
 from counter.api.reports.report import Report
-from counter.api.reports.time_ranges import FixedPeriod, TimeRange, list_retentions
+from counter.api.reports.time_ranges import FixedPeriod, TimeRange, split_by_retention
 from counter.errors import Reason, Rejected
 
 
@@ -19,29 +21,29 @@ def require_none(report: Report, time_range: TimeRange, matches: list[str]) -> N
     The caller must not hold the store's lock.
     """
     period = report.criteria.period
-    if not (matches and period and period.is_all and isinstance(time_range, FixedPeriod)):
-        return
-    suffix, windows = time_range.suffix, time_range.windows
-    longest_retention = max(list_retentions(report, suffix, matches))
-    older = range(windows[-1] - longest_retention, windows.start)
-    if not older:
+    if not (period and period.is_all and isinstance(time_range, FixedPeriod)):
         return
 
-    snapshots = report.store.snapshots
-    for offset in report.pace(range(0, len(matches), report.chunk_size)):
-        with snapshots.view() as view:
-            candidates = list(
-                view.select_written(matches[offset : offset + report.chunk_size], older)
-            )
-
+    start = time_range.windows.start
+    for counter in report.pace(_find_candidates(report, time_range, matches)):
         # A written window may have been reset to 0, or have expired and await its deletion.
-        for counter in report.pace(candidates):
-            snapshot = snapshots.take(counter, report.now)
-            if any(snapshot.by_window(range(snapshot.windows.start, windows.start)).values()):
-                since = report.store.calendar.label(suffix.width, windows.start)
-                detail = (
-                    f"not all matching counters are kept from before {since}, but {counter} has"
-                    " older counts; give a narrower prefix, or export without a period, which has"
-                    " everything"
-                )
-                raise Rejected(Reason.WINDOW_EXPIRED, detail, since=since, name=counter)
+        snapshot = report.store.snapshots.take(counter, report.now)
+        if any(snapshot.by_window(range(snapshot.windows.start, start)).values()):
+            since = report.store.calendar.label(time_range.suffix.width, start)
+            detail = (
+                f"not all matching counters are kept from before {since}, but {counter} has older"
+                " counts; give a narrower prefix, or export without a period, which has everything"
+            )
+            raise Rejected(Reason.WINDOW_EXPIRED, detail, since=since, name=counter)
+
+
+def _find_candidates(report: Report, period: FixedPeriod, matches: list[str]) -> Iterator[str]:
+    """Yield the matches that are kept for longer than a period, and were written before it."""
+    for retention, counters in split_by_retention(report, period.suffix, matches):
+        if retention < len(period.windows):  # The period also has the current window.
+            continue
+        for offset in report.pace(range(0, len(counters), report.chunk_size)):
+            chunk = counters[offset : offset + report.chunk_size]
+            with report.store.snapshots.view() as view:
+                written = list(view.select_written_before(chunk, period.windows.start))
+            yield from written

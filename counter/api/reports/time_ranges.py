@@ -15,6 +15,7 @@ one of the next response, so some response fails if the listing has a gap.
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Protocol
 
 from counter.api import readiness
@@ -208,16 +209,19 @@ def _kept_by_all(report: Report, suffix: Suffix, names: Iterable[str]) -> range:
     """Return the windows that are complete for all of `names`, which are counters or prefixes."""
     store, prefixes = report.store, report.criteria.readable_prefixes
     current = store.calendar.window_at(suffix.width, report.now)
-    retentions = list_retentions(report, suffix, names)
+    retentions = [retention for retention, _ in split_by_retention(report, suffix, names)]
 
     first_by_retention = current - min(retentions, default=MAX_KEEP)  # A chunk may have no match.
     first_by_cutoffs = max(store.cutoffs.first_intact(prefix, suffix) for prefix in prefixes)
     return range(max(first_by_retention, first_by_cutoffs), current + 1)
 
 
-def list_retentions(report: Report, suffix: Suffix, names: Iterable[str]) -> set[int]:
-    """Return the different numbers of past windows that --keep retains for `names`."""
+def split_by_retention(
+    report: Report, suffix: Suffix, names: Iterable[str]
+) -> Iterator[tuple[int, list[str]]]:
+    """Yield runs of `names`, each with the number of past windows that --keep retains for them."""
     policy, names = report.store.cutoffs.policy, sorted(names)
     # Looking up every name's retention would take a tenth of a report's time.
-    firsts = {bisect_left(names, boundary) for boundary in list_boundaries(policy, suffix)}
-    return {windows_to_keep(policy, names[i], suffix) for i in firsts if i < len(names)}
+    edges = {bisect_left(names, boundary) for boundary in list_boundaries(policy, suffix)}
+    for first, stop in pairwise(sorted({*edges, len(names)})):
+        yield windows_to_keep(policy, names[first], suffix), names[first:stop]
