@@ -7,6 +7,9 @@
 #         -v "$PWD/secret:/secret:ro" -v "$PWD/tokens:/tokens:ro" \
 #         counter-server --host :: --secret-file /secret --token-file /tokens \
 #         --data /data/counter.db --peers box1:8080,box2:8080,box3:8080
+#
+# After changing a mounted file, recreate the container. It does not see a file that an editor has
+# replaced, so SIGHUP is not enough.
 
 FROM python:3.13.18-slim-bookworm
 

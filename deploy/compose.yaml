@@ -43,6 +43,7 @@ volumes:
   data2:
   data3:
 
+# After changing one of these files, run compose/reload.
 secrets:
   counter:
     file: ./secret
