@@ -23,11 +23,12 @@ from counter_client import (
     Counters,
     Meter,
     NotCounted,
-    Refused,
+    OutOfBounds,
     Unreachable,
     WriteOptions,
     escape_segment,
 )
+from counter_client.meter import is_invalid_event
 
 DOLLAR = 10**9  # All amounts are integers, in billionths of a dollar.
 METER_NAME = "llm-cost"
@@ -76,15 +77,15 @@ class Reservation:
     id: uuid.UUID
 
     def settle(self, cost: int) -> None:
-        """Bill `cost`, and refund the rest. During an outage, finish that in the background."""
+        """Bill `cost`, and refund the rest. If the nodes fail, finish that in the background."""
         check_amount(cost)
         for write in self.prepare_bill(cost), self.prepare_refund(self.amount - cost):
             try:
                 write()
-            except Refused as error:
-                log.error("cannot settle %s at %d: %s", self, cost, error)
-                raise
             except CounterError as error:
+                if is_invalid_event(error):
+                    log.error("cannot settle %s at %d: %s", self, cost, error)
+                    raise
                 log.warning("queueing a write to settle %s at %d: %s", self, cost, error)
                 submit(retries, self.repeat, write)
 
@@ -112,16 +113,16 @@ class Reservation:
         return lambda: counters.increment_many(batch, at=self.start, **options)
 
     def repeat(self, *writes: Write) -> None:
-        """Repeat each write until it has counted, but stop if the nodes refuse one."""
+        """Repeat each write until it has counted, but stop at one that never can."""
         for write in writes:
             while True:
                 try:
                     write()
                     break
-                except Refused as error:
-                    log.warning("the nodes have refused a write for %s: %s", self, error)
-                    return
                 except CounterError as error:
+                    if isinstance(error, OutOfBounds) or is_invalid_event(error):
+                        log.warning("the nodes have refused a write for %s: %s", self, error)
+                        return
                     log.warning("repeating a write for %s: %s", self, error)
                     time.sleep(1)
 

@@ -10,8 +10,16 @@ periods.py     Reads usage that was recorded before and after a change of the bi
 spellings.py   Detects customer ids that another service has escaped differently.
 """
 
-from .events import Event, EventsRefused, Recorded, RefusedEvent
+from .events import Event, EventsRefused, Recorded, RefusedEvent, is_invalid_event
 from .meter import Meter
 from .usage import UsageKey
 
-__all__ = ["Event", "EventsRefused", "Meter", "Recorded", "RefusedEvent", "UsageKey"]
+__all__ = [
+    "Event",
+    "EventsRefused",
+    "Meter",
+    "Recorded",
+    "RefusedEvent",
+    "UsageKey",
+    "is_invalid_event",
+]

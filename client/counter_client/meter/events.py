@@ -3,13 +3,23 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
+from http import HTTPStatus
 from typing import SupportsIndex
 
 from ..arguments import Id, require_time, require_type, to_amount, to_id
-from ..errors import CounterError
+from ..errors import CounterError, Refused
+from ..problems import Problem
 from ..transport.results import Counted
 from ..values import Time
 from . import naming
+
+# Besides malformed input, these are the problems that lie in an event's own id, values or time.
+EVENT_PROBLEMS = (
+    Problem.KEY_REUSED,
+    Problem.KEY_TOO_OLD,
+    Problem.TIME_IN_FUTURE,
+    Problem.WINDOW_EXPIRED,
+)
 
 
 @dataclass
@@ -75,12 +85,28 @@ class EventsRefused(CounterError):
     """`Meter.record_many` could not record some events. All others have counted, and are safe.
 
     Attributes:
-        refused: The events to set aside, in order, each with its error.
+        refused: Those events, in order, each with its error. Set one aside only if
+            `is_invalid_event` is true of its error. A full node refuses valid events too.
         results: The result of every event that was passed, or None for a refused one.
     """
 
     refused: Sequence[RefusedEvent] = ()
     results: Sequence[Recorded | None] = ()
+
+
+def is_invalid_event(error: Exception) -> bool:
+    """Return whether an error from a `Meter` is the event's own fault.
+
+    Set such an event aside, and retry after any other error. `Refused` alone does not tell, since
+    a wrong token, a full node or a misconfigured proxy refuses valid events too.
+    """
+    if not isinstance(error, Refused):
+        return isinstance(error, TypeError | ValueError)
+
+    # Only a node's error has a type. With "about:blank", the status says all there is to say.
+    if error.type == "about:blank":
+        return error.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+    return error.type in EVENT_PROBLEMS
 
 
 @dataclass(frozen=True)

@@ -146,7 +146,7 @@ class Meter:
     ) -> Recorded:
         """Count an event's usage and debit its cost, atomically and once.
 
-        After any `CounterError` other than `Refused`, repeat the call. It will not count twice.
+        After an error, repeat the call unless `is_invalid_event(error)`. It will not count twice.
 
         Args:
             event_id: An id that is unique among this customer's events for this meter. Integers and
@@ -164,7 +164,7 @@ class Meter:
 
         Raises:
             Refused: The event is invalid or older than `max_age`, or its id has been recorded
-                with other values.
+                with other values. Or the token does not permit the write, or the node is full.
         """
         event = Event(
             event_id,
@@ -199,9 +199,9 @@ class Meter:
         events or to `record`.
 
         Raises:
-            EventsRefused: Some events are invalid or were refused, and the error lists them. All
-                others have been recorded. If the recorded ones are not yet replicated or saved,
-                the call raises `MayHaveCounted` instead.
+            EventsRefused: Some events are invalid or were refused, and the error lists them. Retry
+                the valid ones. All others have been recorded. If the recorded ones are not yet
+                replicated or saved, the call raises `MayHaveCounted` instead.
             ValueError: `events` is an exhausted generator, or an iterator that is empty because
                 a call that has to be repeated has used it up.
         """
@@ -331,8 +331,8 @@ class Meter:
     ) -> int:
         """Debit a customer's credit once, unless it would go below 0, and return the balance.
 
-        This is a strict write, so orders at different nodes cannot spend the same credit. After any
-        `CounterError` other than `Refused`, repeat the call.
+        This is a strict write, so orders at different nodes cannot spend the same credit. After an
+        error other than `OutOfBounds`, repeat the call unless `is_invalid_event(error)`.
 
         Args:
             order_id: Identifies the order among this customer's orders for this meter.
