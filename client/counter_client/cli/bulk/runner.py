@@ -13,6 +13,8 @@ The command itself only raises errors. The runner turns each into an exit status
     a refusal             1                 75               75
     an unreachable node   69                75               75
     Ctrl-C or SIGTERM     130               130              130
+
+1 and 69 promise that nothing has counted, so they also apply if the very first batch is not taken.
 """
 
 import enum
@@ -142,7 +144,7 @@ class Runner:
             lines = ["some writes cannot be found; a node may have crashed and lost them"]
         elif phase is Phase.CONFIRM:
             lines[0] = f"all writes were accepted, but confirming them failed: {lines[0]}"
-        elif self._wording.verb == "delete" and not self._items_written:
+        elif not self._items_written and not self.counters.has_counted:
             status = status_of(error)
             phase = Phase.CHECK if isinstance(error, NotCounted) else phase
         fail(status, *lines, self._advise(phase))

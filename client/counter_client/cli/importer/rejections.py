@@ -1,5 +1,6 @@
 """Lists the rows that nodes reject, with the advice that suits their reasons."""
 
+import re
 import sys
 from collections.abc import Container, Iterable
 from itertools import islice
@@ -8,11 +9,13 @@ from typing import NoReturn
 from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Reason, Rejection
+from ..base import name_options
 from ..bulk.runner import Stop
 from ..output import NOTHING_IMPORTED, excerpt, is_terminal, warn
 
 MAX_SHOWN_AT_TERMINAL = 20
 MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
+START_IN_REASON = re.compile("`at`|the time(?= must be )")  # A node's words for the column `start`.
 
 ADVICE_BY_PROBLEM: dict[str, str] = {
     Problem.COUNTERS_FULL: "raise the nodes' --max-counters",
@@ -84,7 +87,8 @@ def warn_of_each(messages: Iterable[str]) -> int:
 
 def describe_rejection(rejection: Rejection) -> str:
     row, reason = rejection
-    return f"{describe_row(row)}: {excerpt(reason, MAX_REASON_LENGTH)}"
+    text = START_IN_REASON.sub("the start", excerpt(reason, MAX_REASON_LENGTH))
+    return f"{describe_row(row)}: {name_options(text)}"
 
 
 def describe_row(row: AnyRow) -> str:

@@ -201,7 +201,7 @@ def test_a_second_run_finishes_a_rejected_day(load, counters):
     spam = {f"spam/{number}@1d": 1 for number in range(6)}
     counters.increment_many(spam)
     lines = [log_line(f"/{page}") for page in range(6)]
-    assert (load(lines).status, list_counts(counters)) == (75, spam)
+    assert (load(lines).status, list_counts(counters)) == (1, spam)
 
     for name in spam:
         counters.delete(name)

@@ -183,3 +183,15 @@ def test_a_rejected_row_cannot_drive_the_terminal_or_forge_a_line(load):
     errors = load(*lines, "z" * 4000 + ",1").stderr
     assert r"counter: \x1b]0;title\x07,: " in errors
     assert [line.isprintable() and len(line) < 1000 for line in errors.splitlines()] == [True] * 6
+
+
+@pytest.mark.parametrize(
+    "start, reason",
+    [
+        (f"{day(40):%Y-%m}", "the start spans several windows of 1d; give an exact time\n"),
+        ("2999-01-01", "the start is in the future"),
+        ("soon", "the start must be Unix time"),
+    ],
+)
+def test_a_reason_names_the_column(load, start, reason):
+    assert reason in load(f"a@1d,{start},1").stderr
