@@ -32,6 +32,7 @@ class Request:
         is_stream: The response is a stream of server-sent events, returned as `Response.stream`.
         is_spooled: The response may be large, so its body is downloaded to temporary files (see
             spool.py) and returned as `Response.pieces`.
+        patient_timeout: How many seconds an attempt may take, if longer than the usual timeout.
         may_have_counted: An attempt has failed, but a node may have applied it.
     """
 
@@ -45,6 +46,7 @@ class Request:
     has_events: bool = False
     is_stream: bool = False
     is_spooled: bool = False
+    patient_timeout: float = 0.0
     may_have_counted: bool = False
 
     @property

@@ -12,6 +12,7 @@ from ...transport.messages import Request, Response
 from ...transport.results import parse_receipt
 from ...transport.transport import Transport
 from ...values import NO_KEY, AnyRow, Rejection, encode_batch
+from ..base import patient_timeout
 from ..output import warn
 
 OVERLOAD_PAUSE_S = 1.0
@@ -109,6 +110,7 @@ class BulkClient(Counters):
         body, ordered_rows = encode_batch(rows)
         query = {"mode": None if mode == "add" else mode, "dry_run": is_dry_run or None}
         request = Request("POST", "/increments", query, body, is_lenient=is_lenient)
+        request.patient_timeout = patient_timeout(self.deadline)
         while True:
             try:
                 receipt = parse_receipt(self.transport.write(request, **options), ordered_rows)
