@@ -1,12 +1,14 @@
 """The client of a bulk command, which sends its batches and remembers what it has written."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from http import HTTPStatus
+from itertools import takewhile
 from typing import Any, Literal, NamedTuple
 
 from ...client import Counters
 from ...errors import CounterError, MayHaveCounted, NotCounted, Refused
-from ...names import strip_window
+from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...problems import Problem
 from ...transport.messages import Request, Response
 from ...transport.results import parse_receipt
@@ -96,7 +98,7 @@ class BulkClient(Counters):
             # command sets each window only once, and waits for a copy at its end.
             options["acks"] = 1
         result = self._send(rows, mode, is_lenient=lenient, is_dry_run=False, **options)
-        self.has_counted |= not result.replayed
+        self.has_counted |= result.was_retried or not result.replayed
         return result
 
     def _send(
@@ -125,6 +127,28 @@ class BulkClient(Counters):
                 options.setdefault("key", request.key)
             warn("a node is overloaded with large writes; waiting for it (Ctrl-C stops)")
             time.sleep(OVERLOAD_PAUSE_S)
+
+    def find_existing(self, names: Iterable[str], *, fresh: bool | Literal["active"]) -> list[str]:
+        """Return the cluster's counters that have one of the names, with any window."""
+        base_names = set(map(strip_window, names))
+        if not base_names:
+            return []
+        # Random ids have a short common prefix, so listing all of it for each batch would take
+        # quadratic time. List only the range of the names. "A" sorts right after a window's "@".
+        start, end = min(base_names), max(f"{name}A" for name in base_names)
+
+        def search(cursor: str | None, prefix: str) -> list[str]:
+            listing = (name for name, _count in self._list_from(cursor, prefix, {"fresh": fresh}))
+            in_range = takewhile(lambda name: name < end, listing)
+            return [name for name in in_range if strip_window(name) in base_names]
+
+        try:
+            return search(start[:MAX_NAME_BYTES], common_prefix(base_names)[:MAX_NAME_BYTES])
+        except Refused as error:
+            if error.status != HTTPStatus.BAD_REQUEST:
+                raise
+            # A node refuses a prefix that only invalid names have. The check lists those later.
+            return search(None, "")
 
     def read_write_prefixes(self) -> list[str]:
         """Return the prefixes that the token may write, or [] for an anonymous caller."""

@@ -2,15 +2,12 @@
 
 from collections.abc import Iterable
 from datetime import datetime
-from http import HTTPStatus
-from typing import Literal
 
 from ...client import Counters
 from ...errors import Refused
-from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...problems import Problem
 from ...values import AnyRow, Reason, Row
-from ..bulk.client import Mode
+from ..bulk.client import BulkClient, Mode
 from ..bulk.runner import Runner, Stop
 from ..csv_format.midnights import Midnights
 from ..output import NOTHING_IMPORTED, show_progress
@@ -36,33 +33,12 @@ class WindowFinder:
         return row.name, self._starts[suffix, row.at]
 
 
-def find_existing_counters(
-    counters: Counters, names: Iterable[str], *, fresh: bool | Literal["active"] = True
-) -> list[str]:
-    """Return the cluster's counters that have one of the names, with any window."""
-    base_names = set(map(strip_window, names))
-    if not base_names:
-        return []
-
-    def search(prefix: str) -> list[str]:
-        candidates = counters.counts(prefix, fresh=fresh)
-        return [name for name, _count in candidates if strip_window(name) in base_names]
-
-    try:
-        return search(common_prefix(base_names)[:MAX_NAME_BYTES])
-    except Refused as error:
-        if error.status != HTTPStatus.BAD_REQUEST:
-            raise
-        # A node refuses a prefix that only invalid names have. Go on, so that each row is listed.
-        return search("")
-
-
 def refuse_existing_counters(
-    counters: Counters, rows: list[Row], key: ImportKey, *, is_rerun: bool
+    counters: BulkClient, rows: list[Row], key: ImportKey, *, is_rerun: bool
 ) -> None:
     """Stop if a row's counter exists. `is_rerun` says that an earlier run has used the key."""
     with show_progress("Looking for existing counters"):
-        names = find_existing_counters(counters, {row.name for row in rows})
+        names = counters.find_existing((row.name for row in rows), fresh=True)
     if not names:
         return
 

@@ -28,7 +28,6 @@ from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.midnights import Midnights
 from ..output import NOTHING_IMPORTED, show_progress, warn
 from .checking import (
-    find_existing_counters,
     find_rejections,
     refuse_existing_counters,
     refuse_moving_midnights,
@@ -154,7 +153,7 @@ def set_rows(runner: Runner, rows: list[Row], *, skip_rejected: bool, dry_run: b
         # This lookup is needed only for its side effect. It is a fresh read, so the node first
         # fetches every peer's counts, or fails. --set replaces only the counts that the node has
         # seen, and any others would later be added on top of the new values.
-        find_existing_counters(counters, {row.name for row in rows})
+        counters.find_existing((row.name for row in rows), fresh=True)
 
     rejections = find_rejections(runner, row_batches, "set")
     accepted = [row for row in rows if row not in rejections]

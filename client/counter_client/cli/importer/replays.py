@@ -9,29 +9,28 @@ if all of the file's counters are gone. Otherwise it adds the missing batches, a
 the counters that it has found missing.
 """
 
-from ...client import Counters
 from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow
+from ..bulk.client import BulkClient
 from ..bulk.runner import Stop
 from ..output import NOTHING_IMPORTED
-from .checking import find_existing_counters
 
 
-def find_missing_counters(counters: Counters, names: set[str]) -> set[str]:
+def find_missing_counters(counters: BulkClient, names: set[str]) -> set[str]:
     """Return those of the names that no counter has, as far as the caller may find out."""
     # A batch is often sent twice because a node has failed, and a fresh read then fails until the
     # cluster gives up on that node. So try an ordinary read first.
     try:
-        missing = names.difference(find_existing_counters(counters, names, fresh=False))
-        return missing.difference(find_existing_counters(counters, missing, fresh="active"))
+        missing = names.difference(counters.find_existing(names, fresh=False))
+        return missing.difference(counters.find_existing(missing, fresh="active"))
     except Refused as error:
         if error.type == Problem.TOKEN_MISSING:  # An anonymous caller may not list counters.
             return set()
         raise
 
 
-def refuse_if_all_are_missing(counters: Counters, row_batches: list[list[AnyRow]]) -> None:
+def refuse_if_all_are_missing(counters: BulkClient, row_batches: list[list[AnyRow]]) -> None:
     """Stop if none of the file's counters exists, although a node has replayed its first rows."""
     names = {row.name for batch in row_batches for row in batch}
     if find_missing_counters(counters, names) == names:

@@ -45,15 +45,15 @@ def test_corrected_file_is_added_to_a_counter_that_was_deleted(run, load):
 def test_a_first_import_succeeds_although_its_batch_is_sent_twice(run, load, monkeypatch):
     """Neither a zero nor a skipped row creates a counter, and the first node may be gone."""
     send_batch = BulkClient.send_batch
-    counts = Counters.counts
+    find_existing = BulkClient.find_existing
 
-    def fail_if_fresh(counters, prefix, *, fresh):
+    def fail_if_fresh(counters, names, *, fresh):
         if fresh:
             raise Unreachable("a peer is down")
-        return counts(counters, prefix)
+        return find_existing(counters, names, fresh=fresh)
 
     def send_twice(counters, rows, **options):
-        monkeypatch.setattr(Counters, "counts", fail_if_fresh)
+        monkeypatch.setattr(BulkClient, "find_existing", fail_if_fresh)
         send_batch(counters, rows, **options)
         return send_batch(counters, rows, **options)
 

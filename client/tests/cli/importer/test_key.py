@@ -1,5 +1,6 @@
 """How an import's key keeps a second run from counting anything twice."""
 
+import random
 import re
 import signal
 
@@ -293,3 +294,26 @@ class TestWithTokens:
         assert [result.status for result in results] == [0, 0]
         assert "without a token" in results[0].stderr
         assert run("get", "open/a").stdout == "5\n"
+
+
+def test_a_rerun_lists_only_the_range_of_each_batch(load, monkeypatch):
+    rng = random.Random(1)
+    lines = [f"usage/{rng.getrandbits(64):x},1" for _ in range(6000)]
+    load(*lines, options=add())
+    send = Node.send
+    paths = []
+
+    def record_path(node, request, *arguments):
+        paths.append(request.path)
+        return send(node, request, *arguments)
+
+    monkeypatch.setattr(Node, "send", record_path)
+    status, _, errors = load(*lines, options=add())
+    assert (status, "reset or deleted" in errors) == (0, False)
+    assert paths.count("/counts") <= 12, "each of six batches needs a page, and a look at the next"
+
+
+def test_a_counter_with_windows_is_found_behind_longer_names(run, load):
+    """a@1d sorts after a/1, although a sorts before it."""
+    run("incr", "a@1d")
+    assert "such as a@1d" in load("a,1", "a/1,1").stderr
