@@ -36,6 +36,9 @@ class Outcome(enum.Enum):
     # An earlier run sent this batch but skipped different rows, so either may be true of each row.
     ADDED_OR_SKIPPED_EARLIER = "that an earlier run added or skipped"
     SKIPPED = "skipped"
+    # The node has replayed a retry, so either this run's first attempt or an earlier run has added
+    # the batch. Unless a later batch settles that, the report counts these rows as imported.
+    RETRIED = "retried"
 
 
 @dataclass
@@ -47,7 +50,7 @@ class Summary:
         skipped: The skipped rows, and why the nodes rejected them.
         earlier_names: The counters to which an earlier run has added.
         erased_names: Those of them that did not exist when this run came to their rows.
-        retried_names: The counters of batches that either the earlier run or this one has added.
+        retried_names: The counters of the RETRIED rows.
     """
 
     outcomes: Counter[Outcome] = field(default_factory=Counter)
@@ -66,24 +69,24 @@ class Summary:
             self.outcomes[Outcome.SKIPPED] += len(rejections)
             self.skipped |= rejections
 
-    def record_replay(self, names: set[str], missing: set[str], *, is_retry: bool) -> None:
-        """Record the counters of a replayed batch, and those of them that do not exist.
+    def record_earlier(self, names: set[str], missing: set[str]) -> None:
+        """Record the counters of a batch that an earlier run has added, and which of them are gone.
 
-        A node also replays this run's own retry. Taking its counters for the earlier run's would
-        hide that most of those are gone. So they count only once a later batch proves to be the
-        earlier run's, which has sent its batches in the same order.
+        Every run sends the batches in the same order. So the earlier run has also sent the batches
+        before this one, including any that were RETRIED.
         """
-        if is_retry and not missing:
-            self.retried_names |= names
-        else:
-            self.earlier_names |= names | self.retried_names
-            self.erased_names |= missing
-            self.retried_names.clear()
+        self.outcomes[Outcome.ADDED_EARLIER] += self.outcomes.pop(Outcome.RETRIED, 0)
+        self.earlier_names |= names | self.retried_names
+        self.erased_names |= missing
+        self.retried_names.clear()
 
 
 def report(summary: Summary, rerun: str, *, replace: bool, skip_rejected: bool) -> None:
     """Print the result of an import, and fail if rows may be missing without --skip-rejected."""
     outcomes = summary.outcomes
+    if retried := outcomes.pop(Outcome.RETRIED, 0):
+        outcomes[Outcome.IMPORTED] += retried
+        warn(f"{retried:,} rows were retried and have counted once, in this run or an earlier one")
     shown = [outcome for outcome in Outcome if outcomes[outcome] or outcome is Outcome.IMPORTED]
     lines = [f"rows {outcome.value}: {outcomes[outcome]:,}" for outcome in shown]
     print_write_result("\n".join(lines))

@@ -64,9 +64,13 @@ class Adder:
             missing = find_missing_counters(self._counters, names)
             if names and missing == names and not self._has_seen_counts:
                 refuse_if_all_are_missing(self._counters, self._row_batches)
-            # A row that the earlier run may have skipped need never have had a counter.
-            if outcome is Outcome.ADDED_EARLIER:
-                self.summary.record_replay(names, missing, is_retry=was_retried)
+            if outcome is Outcome.ADDED_EARLIER and was_retried and not missing:
+                # If this run's first attempt has created these counters, then counting them among
+                # the earlier run's would hide that most of the earlier run's counters are gone.
+                outcome = Outcome.RETRIED
+                self.summary.retried_names |= names
+            elif outcome is Outcome.ADDED_EARLIER:  # Skipped rows need never have had a counter.
+                self.summary.record_earlier(names, missing)
         self.summary.record(outcome, len(batch), rejections)
         self._has_seen_counts |= bool(names)
         self._index += 1

@@ -204,8 +204,9 @@ def test_a_rerun_does_not_take_its_own_retries_for_the_earlier_run(run, load, mo
         return response
 
     monkeypatch.setattr(Node, "send", lose_first_response)
-    status, _, errors = load(*lines, options=add())
-    assert (status != 0, "1,999 of 2,000" in errors) == (True, True)
+    status, output, errors = load(*lines, options=add())
+    assert (status, output) == (75, "rows imported: 2,500\nrows added by an earlier run: 2,000\n")
+    assert "1,999 of 2,000" in errors and "2,500 rows were retried" in errors
 
 
 def test_a_retried_batch_is_the_earlier_runs_if_a_later_one_is(run, load, monkeypatch):
@@ -221,8 +222,9 @@ def test_a_retried_batch_is_the_earlier_runs_if_a_later_one_is(run, load, monkey
         return response
 
     monkeypatch.setattr(Node, "send", lose_first_response)
-    status, _, errors = load(*lines, options=add())
-    assert (status, "1 of 1,001" in errors) == (0, True)
+    status, output, errors = load(*lines, options=add())
+    assert (status, output) == (0, "rows imported: 0\nrows added by an earlier run: 1,001\n")
+    assert "1 of 1,001" in errors
 
 
 def test_a_rerun_names_a_deleted_counter_that_its_next_batch_recreates(run, load, monkeypatch):
