@@ -213,7 +213,7 @@ def test_an_unexpected_error_after_a_write_says_how_to_finish(
     assert ("--add --key" in errors) == (command == "import")
 
 
-@pytest.mark.parametrize("step", ["create_key", "find_rejections"])
+@pytest.mark.parametrize("step", ["create_key", "check_rows"])
 def test_running_out_of_memory_before_any_write_is_a_refusal(load, monkeypatch, step):
     monkeypatch.setattr(
         f"counter_client.cli.importer.command.{step}", Mock(side_effect=MemoryError)

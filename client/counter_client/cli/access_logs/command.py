@@ -22,7 +22,6 @@ from ...client import Counters
 from ...values import AnyRow, Row, batches
 from ..base import main
 from ..bulk.runner import BulkCommand, Runner, Stop, Wording
-from ..importer.writing import send_atomically
 from ..output import (
     NOTHING_IMPORTED,
     discard_if_unwritable,
@@ -102,7 +101,7 @@ def import_log(
     def write_days(some_days: list[date]) -> None:
         for day in some_days:
             for batch in plan_batches(day, tally.days[day], stored[day]):
-                send_atomically(runner.counters, batch, "set")
+                runner.counters.send_batch(batch, "set")
 
     runner.write([[day] for day in days], write_days)
     runner.confirm()

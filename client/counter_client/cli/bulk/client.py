@@ -11,7 +11,7 @@ from ...errors import CounterError, MayHaveCounted, NotCounted, Refused
 from ...names import MAX_NAME_BYTES, common_prefix, strip_window
 from ...problems import Problem
 from ...transport.messages import Request, Response
-from ...transport.results import parse_receipt
+from ...transport.results import Fields, parse_receipt
 from ...transport.transport import Transport
 from ...values import NO_KEY, AnyRow, Rejection, encode_batch
 from ..base import patient_timeout
@@ -29,11 +29,13 @@ class BatchResult(NamedTuple):
         rejected: The rows that the node has skipped, or in a dry run would skip, and why.
         replayed: The node knew the batch's idempotency key, and so has changed nothing.
         was_retried: An earlier attempt got no response, so a replay may be of that attempt.
+        fields: The whole body.
     """
 
     rejected: list[Rejection]
     replayed: bool
     was_retried: bool
+    fields: Fields
 
 
 class NodeStatus(NamedTuple):
@@ -115,8 +117,9 @@ class BulkClient(Counters):
         request.patient_timeout = patient_timeout(self.deadline)
         while True:
             try:
-                receipt = parse_receipt(self.transport.write(request, **options), ordered_rows)
-                return BatchResult(receipt.rejected, receipt.replayed, request.may_have_counted)
+                response = self.transport.write(request, **options)
+                rejected, replayed, _confirmed = parse_receipt(response, ordered_rows)
+                return BatchResult(rejected, replayed, request.may_have_counted, response.fields)
             except CounterError as error:
                 if error.type != Problem.OVERLOADED:
                     if request.may_have_counted and isinstance(error, NotCounted):

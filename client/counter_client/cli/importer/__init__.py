@@ -2,6 +2,7 @@
 
 command.py      The subcommand, which lists the steps of an import. Start here.
 checking.py     Asks the nodes, before any write, what exists and what they would reject.
+forecast.py     Refuses a file for which the nodes certainly have no room.
 rejections.py   Lists the rejected rows, and gives advice.
 set_windows.py  Keeps --set from overwriting a window with only a part of its rows.
 key.py          Binds an import's key to its rows, so that no other rows can use the key.

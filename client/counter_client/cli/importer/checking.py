@@ -12,6 +12,7 @@ from ..bulk.runner import Runner, Stop
 from ..csv_format.midnights import Midnights
 from ..output import NOTHING_IMPORTED, show_progress
 from ..windows import CALENDAR_UNITS
+from .forecast import Forecast
 from .key import ImportKey
 from .rejections import HOW_TO_CORRECT, Rejections
 
@@ -57,18 +58,24 @@ def refuse_existing_counters(
     )
 
 
-def find_rejections(runner: Runner, row_batches: list[list[AnyRow]], mode: Mode) -> Rejections:
-    """Return the rows that the nodes would reject."""
+def check_rows(
+    runner: Runner, row_batches: list[list[AnyRow]], mode: Mode
+) -> tuple[Rejections, Forecast]:
+    """Return the rows that the nodes would reject, and what the others would add."""
     rejections: Rejections = {}
+    forecast = Forecast()
     # A million expired rows all have the same reason, whose copies would take most of the memory.
     reasons: dict[Reason, Reason] = {}
 
     def check_batch(batch: list[AnyRow]) -> None:
-        for row, reason in runner.counters.check_batch(batch, mode).rejected:
+        result = runner.counters.check_batch(batch, mode)
+        for row, reason in result.rejected:
             rejections[row] = reasons.setdefault(reason, reason)
+        if "forecast" in result.fields:  # A 6.1 node lacks this field.
+            forecast.add(batch, result.fields["forecast"])
 
     runner.check(row_batches, check_batch)
-    return rejections
+    return rejections, forecast
 
 
 def refuse_moving_midnights(counters: Counters, rows: Iterable[Row], midnights: Midnights) -> None:

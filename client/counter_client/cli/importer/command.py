@@ -5,7 +5,7 @@ anything, it works in five steps:
 
 1. Read the whole file, and add up the rows that have the same name and start.
 2. Fail if the import's key belongs to other rows or, without --add or --set, if a counter exists.
-3. Send each batch as a dry run, to learn which rows the nodes would reject.
+3. Send each batch as a dry run, to learn which rows the nodes would reject, and whether all fit.
 4. Write the batches in order.
 5. Wait until the writes would survive a crash; see ../bulk/barriers.py.
 
@@ -28,15 +28,16 @@ from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.midnights import Midnights
 from ..output import NOTHING_IMPORTED, show_progress, warn
 from .checking import (
-    find_rejections,
+    check_rows,
     refuse_existing_counters,
     refuse_moving_midnights,
 )
+from .forecast import Forecast
 from .key import DEFAULT_TTL_S, bind_key, check_key, create_key
 from .rejections import HOW_TO_CORRECT, Rejections, refuse_rejected_rows, warn_of_rejections
 from .set_windows import add_up_shared_windows, list_suspects, refuse_partly_rejected_windows
 from .summary import Outcome, Summary, report
-from .writing import Adder, send_atomically
+from .writing import Adder
 
 
 @main.command("import", cls=BulkCommand, wording=Wording("import", "Importing", "imported", "rows"))
@@ -120,7 +121,10 @@ def add_rows(
         refuse_existing_counters(counters, rows, key, is_rerun=is_rerun)
         runner.remedy = RUN_AGAIN if dry_run else rerun
 
-    rejections = find_rejections(runner, row_batches, "add")
+    rejections, forecast = check_rows(runner, row_batches, "add")
+    # The batches that an earlier run has sent need no room, even if their counters are gone.
+    if not skip_rejected and not is_rerun:
+        forecast.require_room()
     # A token's keys are kept apart by the names that it may write. If it skipped the others, a run
     # with a wider token would not recognize its batches, and add them again.
     has_forbidden_rows = any(reason.type == Problem.NOT_ALLOWED for reason in rejections.values())
@@ -130,7 +134,7 @@ def add_rows(
     if midnights.are_ambiguous:
         refuse_moving_midnights(counters, (row for row in rows if row not in rejections), midnights)
     if dry_run:
-        print_dry_run(len(rows) - len(rejections), rejections)
+        print_dry_run(len(rows) - len(rejections), rejections, forecast)
         if is_rerun:
             warn("an earlier run with this key has already added some or all of these rows")
         return
@@ -155,7 +159,9 @@ def set_rows(runner: Runner, rows: list[Row], *, skip_rejected: bool, dry_run: b
         # seen, and any others would later be added on top of the new values.
         counters.find_existing((row.name for row in rows), fresh=True)
 
-    rejections = find_rejections(runner, row_batches, "set")
+    rejections, forecast = check_rows(runner, row_batches, "set")
+    if not skip_rejected:
+        forecast.require_room()
     accepted = [row for row in rows if row not in rejections]
     if rejections and accepted and skip_rejected:
         refuse_partly_rejected_windows(counters, accepted, rejections)
@@ -166,18 +172,20 @@ def set_rows(runner: Runner, rows: list[Row], *, skip_rejected: bool, dry_run: b
 
     accepted = add_up_shared_windows(counters, accepted)
     if dry_run:
-        print_dry_run(len(accepted), rejections)
+        print_dry_run(len(accepted), rejections, forecast)
         return
     if len(accepted) < len(rows):
         row_batches = list(batches(accepted))
 
-    runner.write(row_batches, partial(send_atomically, counters, mode="set"))
+    runner.write(row_batches, partial(counters.send_batch, mode="set"))
     runner.confirm()
     summary = Summary()
     summary.record(Outcome.IMPORTED, len(accepted) + len(rejections), rejections)
     report(summary, RUN_AGAIN, replace=True, skip_rejected=skip_rejected)
 
 
-def print_dry_run(row_count: int, rejections: Rejections) -> None:
+def print_dry_run(row_count: int, rejections: Rejections, forecast: Forecast) -> None:
     click.echo(f"rows to import: {row_count:,}")
+    if names := forecast.new_counters:  # The user may not expect any, as in a correction.
+        warn(f"new counters: {len(names):,}, such as {min(names)}")
     warn_of_rejections(rejections)

@@ -2,11 +2,10 @@
 
 import re
 import sys
-from collections.abc import Container, Iterable
+from collections.abc import Iterator
 from itertools import islice
 from typing import NoReturn
 
-from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Reason, Rejection
 from ..base import name_options
@@ -16,6 +15,7 @@ from ..output import NOTHING_IMPORTED, excerpt, is_terminal, warn
 MAX_SHOWN_AT_TERMINAL = 20
 MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
 START_IN_REASON = re.compile("`at`|the time(?= must be )")  # A node's words for the column `start`.
+NO_ROOM = (Problem.COUNTERS_FULL, Problem.WINDOWS_FULL)
 
 ADVICE_BY_PROBLEM: dict[str, str] = {
     Problem.COUNTERS_FULL: "raise the nodes' --max-counters",
@@ -50,45 +50,40 @@ def refuse_rejected_rows(
             notes = [IF_IMPORTED_BEFORE]
         if replace:
             notes = [ONE_ROW_PER_WINDOW, HOW_TO_CORRECT]
-    warn_of_rejections(rejections)
+    warn_of_rejections(rejections, are_skipped=False)
     raise Stop(f"{NOTHING_IMPORTED}; {advice}", *notes)
 
 
-def refuse_new_rejections(rejections: list[Rejection], skippable: Container[AnyRow] = ()) -> None:
-    """If a node rejects any rows other than the skippable ones, list them and raise `Refused`."""
-    new_rejections = [(row, reason) for row, reason in rejections if row not in skippable]
-    for rejection in new_rejections:
-        warn(describe_rejection(rejection))
-    if new_rejections:
-        raise Refused(f"rows rejected: {len(new_rejections):,}")
-
-
-def warn_of_rejections(rejections: Rejections, rerun: str = "run the same command") -> None:
+def warn_of_rejections(
+    rejections: Rejections, rerun: str = "run the same command", *, are_skipped: bool = True
+) -> None:
     """Print a line for each rejected row, or at a terminal for the first few, and their total.
 
-    `rerun` says how to repeat the import, which may need more options once its counters exist.
+    Args:
+        rerun: How to repeat the import, which may need more options once its counters exist.
+        are_skipped: The user has to load the rows later. Otherwise, those without room get no line.
     """
-    if not rejections:
-        return
-    shown_count = warn_of_each(map(describe_rejection, rejections.items()))
-    warn(f"rows rejected: {len(rejections):,}")
-    if shown_count < len(rejections):
+    listed = (each for each in rejections.items() if are_skipped or each[1].type not in NO_ROOM)
+    has_listed_all = warn_of_each(map(describe_rejection, listed))
+    for reason in {reason for reason in rejections.values() if reason.type in NO_ROOM}:
+        warn(excerpt(reason, MAX_REASON_LENGTH))
+    if rejections:
+        warn(f"rows rejected: {len(rejections):,}")
+    if not has_listed_all:
         warn(f"to list them all, {rerun}, and append --dry-run 2> rejected.txt")
 
 
-def warn_of_each(messages: Iterable[str]) -> int:
-    """Print all of the messages, or at a terminal the first few. Return how many were printed."""
-    shown_count = 0
+def warn_of_each(messages: Iterator[str]) -> bool:
+    """Print all of the messages, or at a terminal the first few. Return whether that was all."""
     for message in islice(messages, MAX_SHOWN_AT_TERMINAL if is_terminal(sys.stderr) else None):
         warn(message)
-        shown_count += 1
-    return shown_count
+    return next(messages, None) is None
 
 
 def describe_rejection(rejection: Rejection) -> str:
     row, reason = rejection
-    text = START_IN_REASON.sub("the start", excerpt(reason, MAX_REASON_LENGTH))
-    return f"{describe_row(row)}: {name_options(text)}"
+    text = "no room" if reason.type in NO_ROOM else excerpt(reason, MAX_REASON_LENGTH)
+    return f"{describe_row(row)}: {name_options(START_IN_REASON.sub('the start', text))}"
 
 
 def describe_row(row: AnyRow) -> str:

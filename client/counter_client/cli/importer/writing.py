@@ -5,29 +5,16 @@ part of a batch, it would still record the idempotency key, and a second run wou
 rest. So a batch is written atomically, unless it has rows to skip.
 """
 
-from typing import Any
-
 from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Row
-from ..bulk.client import BatchResult, BulkClient, Mode
+from ..bulk.client import BulkClient
 from ..bulk.runner import Stop
+from ..output import excerpt
 from .key import ImportKey
-from .rejections import Rejections, refuse_new_rejections
+from .rejections import Rejections, describe_rejection, describe_row
 from .replays import find_missing_counters, refuse_if_all_are_missing
 from .summary import Outcome, Summary
-
-
-def send_atomically(
-    counters: BulkClient, batch: list[AnyRow], mode: Mode, **options: Any
-) -> BatchResult:
-    """Write all rows of a batch or none, and list any that a node rejects."""
-    try:
-        return counters.send_batch(batch, mode, **options)
-    except Refused as error:
-        if error.type != Problem.KEY_REUSED:  # The error names no rows, but a dry run does.
-            refuse_new_rejections(counters.check_batch(batch, mode).rejected)
-        raise
 
 
 class Adder:
@@ -80,7 +67,9 @@ class Adder:
         if not self._skippable or self._skippable.keys().isdisjoint(batch):
             return {}
         rejections = self._counters.check_batch(batch).rejected
-        refuse_new_rejections(rejections, self._skippable)
+        for row, reason in rejections:
+            if row not in self._skippable:
+                raise Refused(f"{describe_row(row)}: {excerpt(reason)}")
         return {row: self._skippable[row] for row, _reason in rejections}
 
     def _send(self, batch: list[AnyRow], rejected: Rejections) -> tuple[Outcome, set[str], bool]:
@@ -99,10 +88,7 @@ class Adder:
         rows = [placeholders.get(row, row) for row in batch]
         key, ttl_s = self._key.for_batch(self._index), self._key.batch_ttl_s
         try:
-            if rejected:
-                result = self._counters.send_batch(rows, lenient=True, key=key, key_ttl=ttl_s)
-            else:
-                result = send_atomically(self._counters, rows, "add", key=key, key_ttl=ttl_s)
+            result = self._counters.send_batch(rows, lenient=bool(rejected), key=key, key_ttl=ttl_s)
         except Refused as error:
             if error.type != Problem.KEY_REUSED:
                 raise
@@ -111,16 +97,13 @@ class Adder:
         skipped = {row for row, _reason in result.rejected}
         names = {row.name for row in rows if row.amount and row not in skipped}
         expected: set[AnyRow] = set(placeholders.values())
-        if result.replayed and not skipped <= expected:
-            # The earlier run left out rows that this one would add.
-            return Outcome.ADDED_OR_SKIPPED_EARLIER, names, False
-        try:
-            refuse_new_rejections(result.rejected, expected)
-        except Refused as error:
+        if unexpected := [each for each in result.rejected if each[0] not in expected]:
+            if result.replayed:  # The earlier run left out rows that this one would add.
+                return Outcome.ADDED_OR_SKIPPED_EARLIER, names, False
             raise Stop(
-                error,
+                *map(describe_rejection, unexpected),
                 f"stopped; to finish, run the command with {self._key.options} --skip-rejected, and"
                 " then import the rows above from a file of their own, with --add and a new --key",
-            ) from None
+            )
         outcome = Outcome.ADDED_EARLIER if result.replayed else Outcome.IMPORTED
         return outcome, names, result.was_retried

@@ -119,9 +119,8 @@ def test_import_that_fills_the_node_resumes_once_there_is_room(run, load, monkey
     with run_node("--max-counters", "1002") as url:
         monkeypatch.setenv("COUNTER_SERVERS", url)
         run("incr", "other")
-        status, _, errors = load(*lines)
-        assert status == 75
-        assert "--max-counters" in errors
+        status, _, errors = load(*lines, options=["--skip-rejected"])
+        assert (status, errors.count("--max-counters")) == (75, 1)
         assert "stopped after 1,000 rows" in errors
         run("delete", "other")
         wait_until(lambda: load(*lines, options=advised(errors)).status == 0)

@@ -84,7 +84,7 @@ def test_set_offers_to_skip_rows_that_cannot_share_a_window(load, rejected):
     "line, advice",
     [
         ("a@1d,2001-01-01,1", "remove the expired rows, or follow the advice beside them"),
-        ("b,1", "raise the nodes' --max-counters"),
+        ("b,1", "raise the nodes' --max-counters to 3"),
         ("a/../b,1", "correct the file"),
     ],
 )
