@@ -2,7 +2,9 @@
 
 import contextlib
 import random
+import re
 import secrets
+import shlex
 import socket
 from datetime import datetime, timedelta, timezone
 
@@ -118,7 +120,12 @@ def test_prefixes_merge_and_leave_their_unique_counters(run, counters):
     assert status == 0
     assert dict(counters.counts("site/c/")) == {"site/c/plain:unique": 4, "site/c/x@1mo": 3}
     assert "left behind: site/a/users@1mo:unique\n" in errors
-    assert "deleting the prefix would erase them" in errors
+
+    counters.increment("site/b/late@1d", at=day(3))
+    for advised in re.findall("`counter (.*?)`", errors):
+        assert run(*shlex.split(advised), "--yes").status == 0
+    kept = ["site/a/users@1mo:unique", "site/b/late@1d", "site/c/plain:unique", "site/c/x@1mo"]
+    assert list(dict(counters.counts("site/"))) == kept
 
 
 def test_any_name_survives_the_export_and_fits_in_a_batch(run, start):

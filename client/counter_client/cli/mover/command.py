@@ -1,5 +1,6 @@
 """The options of `counter move`, the order of its steps, and its messages."""
 
+import shlex
 from functools import partial
 
 import click
@@ -57,8 +58,10 @@ def move(
             f"a program or another move still writes to OLD; once it has stopped, {RUN_AGAIN}",
         )
 
-    command = "counter delete --strict --prefix" if is_prefix else "counter delete --strict"
-    warn(f"OLD now counts 0; once no program or other move writes to it, use `{command}`")
+    # A prefix may still have unique counters, or get new counts later. --empty spares those.
+    options = [f" --empty --prefix {shlex.quote(old)}" for old in olds] if is_prefix else [""]
+    commands = " and ".join(f"`counter delete --strict{each}`" for each in options)
+    warn(f"OLD now counts 0; once no program or other move writes to it, use {commands}")
     warn_of_unique_counters(contents)
 
 
@@ -116,7 +119,7 @@ def warn_of_unique_counters(contents: Contents) -> None:
     for name in sorted(contents.unique_names):
         warn(f"left behind: {name}")
     if contents.unique_names:
-        warn("unique counters cannot be moved, and deleting the prefix would erase them")
+        warn("unique counters cannot be moved, and a deletion without --empty would erase them")
 
 
 def describe(moves: list[Move]) -> str:
