@@ -7,6 +7,7 @@ import secrets
 import shlex
 import socket
 from datetime import datetime, timedelta, timezone
+from unittest.mock import Mock
 
 import pytest
 from counter_client import Row
@@ -260,6 +261,29 @@ def test_new_must_be_kept_as_far_back_as_old(run, start):
     status, _, errors = run("move", "a@1d", "b@1d")
     assert (status, "raise --keep for NEW" in errors) == (1, True)
     assert read(node, "b") == {}
+
+
+@pytest.mark.parametrize(
+    ("rule", "warns"),
+    [("a/deep/@1d=800", True), ("b/deep@1d=30", True), ("b/@1d=800", False), ("@1d=30", False)],
+)
+def test_a_shorter_retention_of_any_counter_gets_a_warning(run, start, rule, warns):
+    node = start(f"--keep={rule}")
+    node.increment_many({"a/a@1d": 1, "a/deep/x@1d": 1, "a/z@1mo": 1, "a/plain": 1})
+    for option in ("--dry-run", "--yes"):
+        status, _, errors = run("move", "--prefix", "a/", "b/", option)
+        assert (status, "fewer windows" in errors) == (0, warns)
+        assert ("under NEW: 1, such as b/deep/x@1d" in errors) == warns
+
+
+def test_only_a_terminal_is_asked_about_a_shorter_retention(run, start, monkeypatch):
+    node = start("--keep=a@1d=800")
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda _prompt: "n")
+    for is_terminal, options, left in [(True, [], 1), (True, ["--yes"], 0), (False, [], 0)]:
+        monkeypatch.setattr(command, "is_terminal", Mock(return_value=is_terminal))
+        node.increment("a@1d")
+        assert "fewer windows" in run("move", "a@1d", "b@1d", *options).stderr
+        assert node.count("a@1d") == left
 
 
 def test_window_that_expires_meanwhile_holds_up_no_other(run, start, before_batch):

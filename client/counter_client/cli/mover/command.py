@@ -1,6 +1,7 @@
 """The options of `counter move`, the order of its steps, and its messages."""
 
 import shlex
+import sys
 from functools import partial
 
 import click
@@ -8,10 +9,10 @@ import click
 from ..base import complete_name, main
 from ..bulk.barriers import wait_for_every_node
 from ..bulk.runner import RUN_AGAIN, BulkCommand, Runner, Stop, Wording
-from ..output import excerpt, print_write_result, warn
+from ..output import excerpt, is_terminal, print_write_result, warn
 from .reading import Contents, Move, read_contents, require_responses
 from .renaming import Renaming, parse_renamings
-from .writing import check_moves, send_moves, split_moves
+from .writing import check_moves, find_early_expiries, send_moves, split_moves
 
 MAX_PASSES = 4
 
@@ -21,7 +22,7 @@ MAX_PASSES = 4
 @click.argument("new", shell_complete=complete_name)
 @click.option("--prefix", "is_prefix", is_flag=True, help="OLD and NEW are prefixes.")
 @click.option("--dry-run", is_flag=True, help="Only check the move, and list the counters.")
-@click.option("-y", "--yes", is_flag=True, help="With --prefix: do not ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def move(
     *,
     runner: Runner,
@@ -43,11 +44,16 @@ def move(
     contents = read_contents(counters, renamings)
     refuse_missing(renamings, contents)
     runner.check(split_moves(contents.moves), partial(check_moves, counters))
+    if early := find_early_expiries(counters, contents.moves):
+        warn(
+            f"counters that keep fewer windows under NEW: {len(early):,}, such as {early[0].new};"
+            " their history will expire early, unless you give NEW the --keep rule of OLD"
+        )
 
     if dry_run:
         print_plan(contents)
         return
-    if is_prefix and contents.moves and not yes:
+    if contents.moves and not yes and (is_prefix or (early and is_terminal(sys.stdin))):
         ask_for_confirmation(contents.moves)
         contents = read_contents(counters, renamings)  # The answer may have taken any time.
 

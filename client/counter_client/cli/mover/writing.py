@@ -1,17 +1,21 @@
 """Checks and sends the batches of `counter move`."""
 
 import json
+from collections import defaultdict
+from datetime import datetime
 from functools import cache
 
 from ...errors import Refused
 from ...problems import Problem
-from ...values import MAX_BATCH_ROWS, split_batches
+from ...transport.results import parse_time
+from ...values import MAX_BATCH_ROWS, Row, split_batches
 from ..bulk.client import BulkClient
 from ..output import excerpt
 from .reading import Move
 
 # A row's share of a batch without its name, as in `: [["2026-11-03T10:00:00+01:00", -5]], `.
 MAX_ROW_BYTES = 64
+LONG_AGO = "1970-01-01T00:00:00Z"
 
 # These replace a node's own advice, which is to delete counters or to leave out windows. In the
 # middle of a move, OLD and NEW each have a part of the counts, so following it would lose some.
@@ -47,6 +51,21 @@ def check_moves(counters: BulkClient, batch: list[Move]) -> None:
             if row in needed:
                 problem = EXPLANATIONS.get(reason.type) or excerpt(reason)
                 raise Refused(f"{excerpt(row.name)}: {problem}")
+
+
+def find_early_expiries(counters: BulkClient, moves: list[Move]) -> list[Move]:
+    """Return a move of each counter whose NEW keeps fewer windows than its OLD."""
+    # Any prefix may have a --keep rule of its own, and nodes do not list their rules. But when a
+    # node rejects an expired window, it says since when it keeps the windows of that counter.
+    early = []
+    for batch in split_moves(list({move.old: move for move in moves if move.at}.values())):
+        rows = [Row(name, LONG_AGO, 0) for move in batch for name in (move.old, move.new)]
+        result = counters.check_batch(rows)
+        since: dict[str, datetime] = defaultdict(lambda: parse_time(LONG_AGO))
+        for (row, _reason), problem in zip(result.rejected, result.fields["rejected"], strict=True):
+            since[row.name] = parse_time(problem.get("since", LONG_AGO))
+        early += [move for move in batch if since[move.new] > since[move.old]]
+    return early
 
 
 def drop_expired(counters: BulkClient, batch: list[Move]) -> list[Move]:
