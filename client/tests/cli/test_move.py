@@ -335,6 +335,24 @@ def test_increments_that_arrive_meanwhile_move_too(run, counters, before_batch):
     assert dict(counters.counts("late/")) == {"late/a": 0, "late/b": 107}
 
 
+@pytest.mark.parametrize(("old", "new"), [("v/", "v/site:blog/"), ("v/blog/", "v/")])
+def test_the_advised_way_between_nested_prefixes_is_exact(run, start, before_batch, old, new):
+    """Views keep arriving under NEW, which is a part of OLD or contains it."""
+    node = start()
+    node.increment_many({f"{old}a@1d": 100, f"{old}blog/b@1d": 5})
+    views = [node.increment(f"{new}a@1d")]
+    before_batch(lambda _number: views.append(node.increment(f"{new}a@1d")))
+
+    status, _, errors = run("move", "--prefix", old, new)
+    assert (status, "--keep rule of OLD" in errors) == (2, True)
+    for step in re.findall("  counter (move .*)", errors):
+        errors += run(*shlex.split(step), "--yes").stderr
+    for deletion in re.findall("`counter (delete .*?)`", errors):
+        assert run(*shlex.split(deletion), "--yes").status == 0
+    counts = {name: count for name, count in node.counts() if count}
+    assert counts == {f"{new}a@1d": 100 + len(views), f"{new}blog/b@1d": 5}
+
+
 def test_move_says_what_is_left_if_old_is_still_written(run, counters, before_batch):
     counters.increment("busy/a", 100)
     before_batch(lambda _number: counters.increment("busy/a"))

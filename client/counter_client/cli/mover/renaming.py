@@ -1,5 +1,6 @@
 """Checks the arguments of `counter move`, and gives each counter its new name."""
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -9,6 +10,8 @@ import click
 from ...names import has_windows, is_unique
 from ..output import excerpt
 from ..windows import respell_window
+
+DETOUR = "moving/"
 
 
 @dataclass(frozen=True)
@@ -59,8 +62,27 @@ def check_prefixes(prefixes: list[str]) -> None:
         if second.startswith(first):
             raise click.UsageError(
                 f"the prefixes {excerpt(first)} and {excerpt(second)} overlap;"
-                " no prefix may begin with another"
+                f" no prefix may begin with another{describe_detour(first, second, prefixes[-1])}"
             )
+
+
+def describe_detour(outer: str, inner: str, new: str) -> str:
+    """Return how to move between two nested prefixes, or "" unless exactly one of them is NEW."""
+    if (outer == new) == (inner == new):
+        return ""
+    old = inner if outer == new else outer
+    moves = [(old, DETOUR), (DETOUR, new)]
+    if inner == new:
+        # The first move also takes what writers have counted under NEW. Unless that goes back on
+        # its own, the last move doubles its prefix, as in docs/v1/v1/.
+        moves.insert(1, (DETOUR + new.removeprefix(old), new))
+    return "\n".join(
+        [
+            f"\nSwitch your writers to NEW, and go through an unused prefix such as {DETOUR}, which"
+            " needs the --keep rule of OLD. Run each of these, even if counts are left or missing:",
+            *(f"  counter move --prefix {shlex.join(each)}" for each in moves),
+        ]
+    )
 
 
 def check_names(names: list[str]) -> None:
