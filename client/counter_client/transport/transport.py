@@ -25,6 +25,7 @@ class Transport:
     Attributes:
         failover: Has the nodes, and chooses among them.
         clock: The estimate of the cluster's time.
+        has_token: The requests carry an access token.
     """
 
     def __init__(
@@ -43,6 +44,7 @@ class Transport:
 
         self.failover = Failover(settings, timeout=self._timeout, fail_fast=fail_fast)
         self.clock = self.failover.clock
+        self.has_token = "Authorization" in settings.headers
         self._has_checked_cluster = False
 
     def write(

@@ -100,7 +100,8 @@ class Runner:
             with show_progress("Waiting until the writes are safe"):
                 wait_until_safe(self.counters)
         except CounterError as error:
-            if error.type != Problem.TOKEN_MISSING:  # Anonymous callers may not wait for a write.
+            # Anonymous callers may not wait for a write. A revoked token gets the same error.
+            if error.type != Problem.TOKEN_MISSING or self.counters.transport.has_token:
                 raise
             warn(f"cannot check the writes without a token; if a node has crashed, {self.remedy}")
 
