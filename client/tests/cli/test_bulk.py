@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import json
 import sqlite3
 from unittest.mock import Mock
 
@@ -15,6 +14,7 @@ from counter_client.transport.transport import Transport
 from import_options import add, advised
 from log_lines import day, log_line
 from scripted_node import COUNTED, INCREMENT_ID, response
+from write_requests import changes_counts
 
 from tests.helpers import write_private
 from tests.test_proxies import find_free_port
@@ -27,14 +27,6 @@ def copy_database(source, target):
     with contextlib.closing(sqlite3.connect(source, timeout=60)) as reader:
         with contextlib.closing(sqlite3.connect(target)) as writer:
             reader.backup(writer)
-
-
-def changes_counts(request):
-    """Return False for a dry run, and for the writes of 0 that bind a key or wait for a copy."""
-    if request.query.get("mode") == "delete":
-        return True
-    is_write_of_zero = request.body and list(json.loads(request.body).values()) == [0]
-    return not (request.query.get("dry_run") or is_write_of_zero)
 
 
 class CrashingNode:

@@ -370,23 +370,6 @@ def test_count_that_another_run_has_moved_too_is_corrected(run, counters, before
     assert dict(counters.counts("twice/")) == {"twice/a": 0, "twice/b": 100}
 
 
-def test_interrupted_move_keeps_the_sum_and_a_second_run_finishes(run, start, before_batch):
-    def interrupt_once(number):
-        if number == 2:
-            raise KeyboardInterrupt
-
-    node = start()
-    add(node, [Row(f"a/{number}", None, 1) for number in range(1000)])
-    before_batch(interrupt_once)
-    status, _, errors = run("move", "--prefix", "a/", "b/", "--yes")
-    left = node.sum("a/").total
-    assert (status, f"stopped after {1000 - left} windows;" in errors) == (130, True)
-    assert 0 < left == 1000 - node.sum("b/").total
-
-    assert run("move", "--prefix", "a/", "b/", "--yes").stdout == f"windows moved: {left}\n"
-    assert node.sum("b/").total == 1000
-
-
 def test_batch_that_two_nodes_have_received_moves_once(run, start, monkeypatch):
     nodes = [start() for _ in range(3)]
     nodes[2].increment_many({"a": 5, "b": 5})

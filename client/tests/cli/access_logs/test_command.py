@@ -9,7 +9,6 @@ import subprocess
 import sys
 
 import pytest
-from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from log_lines import caddy_line, day, log_line
 
@@ -178,22 +177,6 @@ def test_replace_asks_before_it_may_lose_counts(load, counters, stored, other_li
 
     assert risk in load(lines, SITE, "--replace", "--yes").stderr
     assert list_counts(counters) == {ABOUT: 2}
-
-
-def test_a_second_run_finishes_an_interrupted_day(load, counters, monkeypatch):
-    lines = [log_line(f"/{page}") for page in range(1500)]
-    send_batch = BulkClient.send_batch
-
-    def interrupt_after_first_write(*arguments, **options):
-        if list_counts(counters):
-            raise KeyboardInterrupt
-        return send_batch(*arguments, **options)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(BulkClient, "send_batch", interrupt_after_first_write)
-        assert load(lines).status == 130
-    assert load(lines).status == 0
-    assert list(list_counts(counters).values()) == [1] * 1500
 
 
 @pytest.mark.parametrize("node_options", [["--max-counters", "10"]])

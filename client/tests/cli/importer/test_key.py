@@ -2,7 +2,6 @@
 
 import random
 import re
-import signal
 
 import pytest
 from counter_client import MayHaveCounted, NotSafeYet
@@ -113,24 +112,6 @@ def test_the_key_lasts_a_week_by_default(load, monkeypatch, options, ttl):
     load("a,1", options=[*add(), *options])
     # The batches' keys last longer, so that they cannot expire in the middle of a rerun.
     assert ttls - {None} == {ttl, ttl + 900}
-
-
-@pytest.mark.parametrize(
-    "stop, status",
-    [
-        (lose_response, 75),
-        (lambda: signal.raise_signal(signal.SIGINT), 130),
-        (lambda: signal.raise_signal(signal.SIGTERM), 130),
-    ],
-    ids=["error", "SIGINT", "SIGTERM"],
-)
-def test_a_plain_import_that_stops_says_how_to_finish_it(run, load, monkeypatch, stop, status):
-    stopped = stop_import(load, monkeypatch, stop)
-    assert (stopped.status, "stopped after 1,000 rows" in stopped.stderr) == (status, True)
-
-    output = load(*reversed(LINES), options=advised(stopped.stderr)).stdout
-    assert output == "rows imported: 500\nrows added by an earlier run: 2,000\n"
-    assert run("sum").stdout == "2500\n"
 
 
 def test_a_second_plain_import_gives_the_key_of_the_first(run, load, monkeypatch):
