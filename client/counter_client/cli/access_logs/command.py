@@ -21,9 +21,9 @@ import click
 from ...client import Counters
 from ...values import AnyRow, Row, batches
 from ..base import main
-from ..bulk.runner import BulkCommand, Runner, Stop, Wording
+from ..bulk.runner import BulkCommand, Runner, Wording
 from ..output import (
-    NOTHING_IMPORTED,
+    Stop,
     discard_if_unwritable,
     print_counts,
     print_write_result,
@@ -138,15 +138,13 @@ def tally_logs(counters: Counters, paths: tuple[str, ...], site: SiteOptions) ->
 
     if not site.hosts and len(tally.hosts) > 1:
         problem = f"the logs have views of several sites: {list_most_common(tally.hosts)}"
-        raise Stop(problem, f"{NOTHING_IMPORTED}; name yours with --site")
+        raise Stop(problem, "name yours with --site")
     try:
         tally.report()
     except BrokenPipeError:  # The reader has seen enough, but the import is still to be done.
         discard_if_unwritable(sys.stdout)
     if not tally.days:
-        raise Stop(
-            f"{NOTHING_IMPORTED}, because no views were found; check the files and --site",
-        )
+        raise Stop("no views were found; check the files and --site")
     return tally
 
 

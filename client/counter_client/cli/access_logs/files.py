@@ -9,8 +9,7 @@ from typing import IO
 
 import click
 
-from ..bulk.runner import Stop
-from ..output import NOTHING_IMPORTED, read_with_progress
+from ..output import Stop, read_with_progress
 
 MAX_LINE_BYTES = 128 * 1024  # A visitor can cause a longer line, so that is skipped, not refused.
 MAX_BYTES_WITHOUT_LINE_BREAK = 4 * 1024**3
@@ -40,11 +39,11 @@ def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
                 if index == 0 and line.startswith(COMPRESSED):  # All its lines would be skipped.
                     problem = f"{describe_path(path)} is compressed"
                     advice = "unpack it or, if it is gzip, end its name in .gz"
-                    raise Stop(f"{problem}; {advice}", NOTHING_IMPORTED)
+                    raise Stop(f"{problem}; {advice}")
                 other = numbers_by_first_line.get(line.rstrip(), number)
                 if other != number:
                     problem = f"{path} overlaps {paths[other]}; give only one of them"
-                    raise Stop(problem, NOTHING_IMPORTED)
+                    raise Stop(problem)
                 yield None if line == TOO_LONG else line.decode("utf-8-sig", errors="replace")
 
 
@@ -54,7 +53,7 @@ def stop_if_damaged(path: str) -> Iterator[None]:
     try:
         yield
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        raise Stop(f"{path} is damaged: {error}", NOTHING_IMPORTED) from None
+        raise Stop(f"{path} is damaged: {error}") from None
 
 
 @contextlib.contextmanager
@@ -81,7 +80,7 @@ def split_lines(file: IO[bytes], path: str) -> Iterator[bytes]:
             problem = (
                 f"{describe_path(path)} has gigabytes without a line break; check that it is a log"
             )
-            raise Stop(problem, NOTHING_IMPORTED)
+            raise Stop(problem)
 
         # The comparison with NULS is many times as fast as stripping them.
         if len(line) <= MAX_LINE_BYTES and piece != NULS:

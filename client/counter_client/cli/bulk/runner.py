@@ -29,7 +29,7 @@ import click
 from ...errors import CounterError, NotCounted, Refused
 from ...problems import Problem
 from ..base import Command, describe_error, status_of
-from ..output import ExitStatus, excerpt, exit_if_out_of_memory, fail, show_progress, warn
+from ..output import ExitStatus, Stop, excerpt, fail, show_progress, warn
 from .barriers import wait_until_safe
 from .client import BulkClient
 
@@ -51,13 +51,6 @@ class Wording(NamedTuple):
     doing: str
     done: str
     items: str
-
-
-class Stop(Exception):
-    """Ends a command that running again would not help. The arguments are the message's lines.
-
-    The lines include their own advice. The exit status is 1, or 75 if this run has changed a count.
-    """
 
 
 class Runner:
@@ -123,8 +116,9 @@ class Runner:
         except KeyboardInterrupt:
             fail(ExitStatus.INTERRUPTED, self._advise(self._phase))
         except Stop as stop:
-            has_counted = self.counters.has_counted
-            fail(ExitStatus.MAY_HAVE_COUNTED if has_counted else ExitStatus.REFUSED, *stop.args)
+            if self.counters.has_counted:
+                fail(ExitStatus.MAY_HAVE_COUNTED, *stop.args)
+            fail(ExitStatus.REFUSED, *stop.args, f"nothing was {self._wording.done}")
         except CounterError as error:
             self._fail_after_request(error)
         except Exception as error:  # A traceback would exit with 1, for "nothing was counted".
@@ -175,7 +169,6 @@ class BulkCommand(Command):
         runner = ctx.params["runner"] = Runner(ctx.params.pop("counters"), self.wording)
         previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
-            with exit_if_out_of_memory():
-                runner.run(partial(super().run, ctx))
+            runner.run(partial(super().run, ctx))
         finally:
             signal.signal(signal.SIGTERM, previous_handler)

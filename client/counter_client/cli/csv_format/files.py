@@ -6,31 +6,26 @@ from typing import TextIO
 
 import click
 
-from ..output import ExitStatus, fail, read_with_progress, warn
+from ..output import Stop, read_with_progress, warn
 from .cells import quote_cell
-from .layout import BadFile
 from .reading import Table, read_lines, read_table
 
 CSV_FILE = click.File(encoding="utf-8-sig")
 GC_THRESHOLD = 100_000
 
 
-def read_file(file: TextIO, *notes: str, label: str = "") -> Table:
-    """Return the contents of a file. If it is unclear, exit with the cause and the `notes`.
-
-    Each message about the file begins with the `label`.
-    """
+def read_file(file: TextIO, *, label: str = "") -> Table:
+    """Return the contents of a file, or stop if they are unclear. `label` begins each message."""
     # With its default threshold, the garbage collector keeps rescanning the rows as they grow.
     if sys.implementation.name == "cpython":  # PyPy has another collector, without a threshold.
         gc.set_threshold(GC_THRESHOLD)
     try:
         with read_with_progress(read_lines(file), file, "Reading") as lines:
             table = read_table(lines)
-    except BadFile as error:
-        fail(ExitStatus.REFUSED, f"{label}{error}", *notes)
+    except Stop as error:
+        raise Stop(f"{label}{error}") from None
     except UnicodeError:
-        problem = "the file must be CSV in UTF-8; save it in that encoding"
-        fail(ExitStatus.REFUSED, f"{label}{problem}", *notes)
+        raise Stop(f"{label}the file must be CSV in UTF-8; save it in that encoding") from None
 
     # The last count may have been cut from 1500 to 15. But some programs end a whole file so too.
     if table.unfinished_line:

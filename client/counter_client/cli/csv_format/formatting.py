@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from ...names import BEFORE_FORMULA
 from ...transport.results import parse_time
-from ..output import ExitStatus, excerpt, fail
+from ..output import Stop, excerpt
 
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 EXPORT_HEADER = "name,start,count"
@@ -16,7 +16,7 @@ NEEDS_QUOTES = re.compile(f'.*[,"]|[ \ufeff]|.* $|{QUOTED_LABEL.pattern}', re.IG
 
 
 def format_row(name: str, time: str, amount: int) -> str:
-    """Return a line of CSV, or exit if it could drive a terminal."""
+    """Return a line of CSV, or stop if it could drive a terminal."""
     return f"{format_cell(name)},{format_time(time)},{amount}\n"
 
 
@@ -34,6 +34,6 @@ def format_cell(text: str) -> str:
     """Return text as an export would."""
     if CONTROL_CHARACTER.search(text):
         problem = f"'{excerpt(text)}' has a control character, which no node accepts"
-        fail(ExitStatus.REFUSED, f"{problem}; remove its rows from both files")
+        raise Stop(f"{problem}; remove its rows from both files")
     cell = BEFORE_FORMULA.sub("'", text)
     return '"{}"'.format(cell.replace('"', '""')) if NEEDS_QUOTES.match(cell) else cell

@@ -12,6 +12,7 @@ import csv
 import re
 
 from ...names import has_windows
+from ..output import Stop
 from .cells import Start, parse_count, parse_name, parse_start, quote_cell
 
 SEPARATORS = ",;\t|"  # Commas come first, so that a name in a file with commas may have ; or |.
@@ -33,11 +34,7 @@ UNQUOTED_THOUSANDS = "a count such as 1,200 must be written as 1200"
 Record = tuple[str, Start, int]  # The name, start and count in one row of the file.
 
 
-class BadFile(Exception):
-    """Raised with the reason why a file cannot be imported."""
-
-
-class BadLine(BadFile):
+class BadLine(Stop):
     """Raised with a line's number, and the reason why the file cannot be imported."""
 
     def __init__(self, number: int, problem: object) -> None:

@@ -10,9 +10,10 @@ from typing import TextIO
 
 from ...names import unescape_formulas
 from ...values import Row
+from ..output import Stop
 from .cells import Start, quote_cell
 from .formatting import EXPORT_HEADER
-from .layout import BadFile, BadLine, Header, Record, find_layout, is_header, parse_without_header
+from .layout import BadLine, Header, Record, find_layout, is_header, parse_without_header
 from .midnights import Midnights
 from .totals import TotalFinder
 
@@ -79,13 +80,13 @@ def read_lines(file: TextIO) -> Iterator[str]:
 
 
 def read_table(texts: Iterable[str]) -> Table:
-    """Return the contents of a file, given its lines. Raises BadFile if they are unclear."""
+    """Return the contents of a file, given its lines. Raises Stop if they are unclear."""
     # If several files have been concatenated, each may begin with a byte-order mark.
     texts = (text.removeprefix("\ufeff") for text in texts)
     first_lines = list(islice(texts, MAX_TITLE_LINES + 1))
     # A successful export has at least a header, so an empty file suggests that the export failed.
     if not first_lines:
-        raise BadFile("the file is empty; check the program that wrote it")
+        raise Stop("the file is empty; check the program that wrote it")
 
     separator, title_lines = find_layout(first_lines)
     lines = Lines(chain(first_lines, texts), title_lines)

@@ -9,15 +9,7 @@ from ..base import main
 from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.formatting import EXPORT_HEADER, format_row
 from ..csv_format.reading import Table
-from ..output import (
-    ExitStatus,
-    excerpt,
-    exit_if_out_of_memory,
-    exit_on_local_error,
-    fail,
-    print_bytes,
-    warn,
-)
+from ..output import Stop, excerpt, print_bytes, warn
 from .matching import RowKey, to_counts
 from .overlaps import find_overlap
 
@@ -39,41 +31,38 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
     if before.name == after.name == "<stdin>":
         raise click.UsageError("only one of the files can be -; save the other one first")
 
-    with exit_on_local_error(), exit_if_out_of_memory():
-        old_table, new_table = read_both(before, after)
-        unique_names = list_unique_counters(old_table, new_table)
-        old = to_counts(old_table, new_table, unique_names)
-        new = to_counts(new_table, old_table, unique_names)
+    old_table, new_table = read_both(before, after)
+    unique_names = list_unique_counters(old_table, new_table)
+    old = to_counts(old_table, new_table, unique_names)
+    new = to_counts(new_table, old_table, unique_names)
 
-        absent = [key for key, count in old.items() if count and key not in new]
-        if absent and not missing:
-            fail(
-                ExitStatus.REFUSED,
-                f"rows that only BEFORE has: {len(absent):,}, such as {describe(absent[0])}",
-                "add --missing zero to subtract them, or --missing keep to leave them as they are",
-            )
-        if missing == "zero":
-            new.update(dict.fromkeys(absent, 0))
-        elif absent and (key := find_overlap(absent, old, new, new_table)):
-            fail(
-                ExitStatus.REFUSED,
-                f"AFTER's {describe(key)} may be the sum of a window with other rows in BEFORE",
-                "make the change in a full copy of BEFORE, and compare that with --missing zero",
-                "rows that are only new need no diff; load them with `import --add --key NAME`",
-            )
+    absent = [key for key, count in old.items() if count and key not in new]
+    if absent and not missing:
+        raise Stop(
+            f"rows that only BEFORE has: {len(absent):,}, such as {describe(absent[0])}",
+            "add --missing zero to subtract them, or --missing keep to leave them as they are",
+        )
+    if missing == "zero":
+        new.update(dict.fromkeys(absent, 0))
+    elif absent and (key := find_overlap(absent, old, new, new_table)):
+        raise Stop(
+            f"AFTER's {describe(key)} may be the sum of a window with other rows in BEFORE",
+            "make the change in a full copy of BEFORE, and compare that with --missing zero",
+            "rows that are only new need no diff; load them with `import --add --key NAME`",
+        )
 
-        changed = sorted(key for key, count in new.items() if count != old.get(key, 0))
-        lines = [format_row(*key, new[key] - old.get(key, 0)) for key in changed]
-        print_bytes("".join([f"{EXPORT_HEADER}\n", *lines]).encode())
-        warn(f"rows that differ: {len(changed):,}")
+    changed = sorted(key for key, count in new.items() if count != old.get(key, 0))
+    lines = [format_row(*key, new[key] - old.get(key, 0)) for key in changed]
+    print_bytes("".join([f"{EXPORT_HEADER}\n", *lines]).encode())
+    warn(f"rows that differ: {len(changed):,}")
 
 
 def read_both(before: TextIO, after: TextIO) -> tuple[Table, Table]:
-    """Return the contents of both files, or exit if they are unclear."""
+    """Return the contents of both files, or stop if they are unclear."""
     old, new = read_file(before, label="BEFORE: "), read_file(after, label="AFTER: ")
     # The output has only Unix times for these rows, so `import` could not refuse them any more.
     if new.midnights.are_ambiguous and not old.midnights.first_event_line:
-        fail(ExitStatus.REFUSED, f"AFTER: {new.midnights.describe_ambiguity()}")
+        raise Stop(f"AFTER: {new.midnights.describe_ambiguity()}")
     return old, new
 
 

@@ -8,9 +8,9 @@ from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Reason, Row
 from ..bulk.client import BulkClient, Mode
-from ..bulk.runner import Runner, Stop
+from ..bulk.runner import Runner
 from ..csv_format.midnights import Midnights
-from ..output import NOTHING_IMPORTED, show_progress
+from ..output import Stop, show_progress
 from ..windows import CALENDAR_UNITS
 from .forecast import Forecast
 from .key import ImportKey
@@ -47,12 +47,12 @@ def refuse_existing_counters(
     if is_rerun:
         raise Stop(
             problem,
-            f"{NOTHING_IMPORTED}, but an earlier run has imported some or all of these rows",
+            "an earlier run has imported some or all of these rows",
             f"to add any that are missing, run the same command with {key.options}",
         )
     raise Stop(
         problem,
-        f"{NOTHING_IMPORTED}; if the rows are new, run the same command with {key.options}",
+        f"if the rows are new, run the same command with {key.options}",
         f"rows that you have imported before would then count twice; {HOW_TO_CORRECT}",
         "or use --set to replace the file's windows, which erases any counts from other sources",
     )
@@ -100,4 +100,4 @@ def refuse_moving_midnights(counters: Counters, rows: Iterable[Row], midnights: 
         for row in rows:
             date = midnights.dates.get(row.at)
             if date and row.name.endswith(CALENDAR_UNITS) and moves(row, date):
-                raise Stop(midnights.describe_ambiguity(), NOTHING_IMPORTED)
+                raise Stop(midnights.describe_ambiguity())

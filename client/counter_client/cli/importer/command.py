@@ -26,7 +26,7 @@ from ..base import main
 from ..bulk.runner import RUN_AGAIN, BulkCommand, Runner, Wording
 from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.midnights import Midnights
-from ..output import NOTHING_IMPORTED, show_progress, warn
+from ..output import show_progress, warn
 from .checking import (
     check_rows,
     refuse_existing_counters,
@@ -83,7 +83,7 @@ def import_(
     if key_ttl and replace:
         raise click.UsageError("--set has no key; remove --key-ttl")
 
-    table = read_file(file, NOTHING_IMPORTED)
+    table = read_file(file)
     if table.unfinished_line:
         warn(HOW_TO_CORRECT)
     rows, midnights = table.take_rows(), table.midnights

@@ -9,8 +9,7 @@ from collections import Counter
 
 from ...transport.results import Fields
 from ...values import AnyRow
-from ..bulk.runner import Stop
-from ..output import NOTHING_IMPORTED
+from ..output import Stop
 
 # A node measures --max-windows in two ways, and both must fit. This is one window's cost in each.
 COST_OF_WINDOW = {"windows": 1, "rows": 10}
@@ -67,4 +66,4 @@ class Forecast:
         values = [f"{name} to {self._sufficient[name] * 11 // 10}" for name in self._exceeded]
         if values:
             advice = f"raise the nodes' {' and '.join(sorted(values))}"
-            raise Stop("the nodes have no room for all rows", f"{NOTHING_IMPORTED}; {advice}")
+            raise Stop("the nodes have no room for all rows", advice)

@@ -26,8 +26,7 @@ from ...problems import Problem
 from ...values import AnyRow, Receipt, Row
 from ..bulk.barriers import wait_for_copy
 from ..bulk.client import BulkClient
-from ..bulk.runner import Stop
-from ..output import NOTHING_IMPORTED, warn
+from ..output import Stop, warn
 from .rejections import HOW_TO_CORRECT
 
 DEFAULT_TTL_S = 7 * 86_400
@@ -133,7 +132,7 @@ def send_binding(counters: BulkClient, key: ImportKey, prefix: str, **options: A
             raise
     raise Stop(
         f"the key {shlex.quote(key.name)} belongs to an earlier import of other rows",
-        f"{NOTHING_IMPORTED}; with a new key, any rows that both files have would count twice",
+        "with a new key, any rows that both files have would count twice",
         "if the earlier import has stopped, finish it first, by running it again with its own file",
         HOW_TO_CORRECT,
     )

@@ -9,8 +9,7 @@ from typing import NoReturn
 from ...problems import Problem
 from ...values import AnyRow, Reason, Rejection
 from ..base import name_options
-from ..bulk.runner import Stop
-from ..output import NOTHING_IMPORTED, excerpt, is_terminal, warn
+from ..output import Stop, excerpt, is_terminal, warn
 
 MAX_SHOWN_AT_TERMINAL = 20
 MAX_REASON_LENGTH = 600  # A reason may quote the row's name.
@@ -51,7 +50,7 @@ def refuse_rejected_rows(
         if replace:
             notes = [ONE_ROW_PER_WINDOW, HOW_TO_CORRECT]
     warn_of_rejections(rejections, are_skipped=False)
-    raise Stop(f"{NOTHING_IMPORTED}; {advice}", *notes)
+    raise Stop(advice, *notes)
 
 
 def warn_of_rejections(

@@ -13,8 +13,7 @@ from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow
 from ..bulk.client import BulkClient
-from ..bulk.runner import Stop
-from ..output import NOTHING_IMPORTED
+from ..output import Stop
 
 
 def find_missing_counters(counters: BulkClient, names: set[str]) -> set[str]:
@@ -36,5 +35,5 @@ def refuse_if_all_are_missing(counters: BulkClient, row_batches: list[list[AnyRo
     if find_missing_counters(counters, names) == names:
         raise Stop(
             "an earlier run imported these rows, and their counters were reset or deleted since",
-            f"{NOTHING_IMPORTED}; to load the rows again, use --add with a new --key",
+            "to load the rows again, use --add with a new --key",
         )

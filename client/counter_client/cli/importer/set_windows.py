@@ -19,8 +19,7 @@ from ...errors import Refused
 from ...names import has_windows, is_unique
 from ...problems import Problem
 from ...values import AnyRow, Row
-from ..bulk.runner import Stop
-from ..output import NOTHING_IMPORTED, show_progress
+from ..output import Stop, show_progress
 from .checking import Window, WindowFinder
 from .rejections import (
     HOW_TO_CORRECT,
@@ -64,7 +63,7 @@ def refuse_partly_rejected_windows(
         warn_of_rejections(rejections)
         raise Stop(
             f"the window of {describe_row(row)} would be set without its rejected rows",
-            f"{NOTHING_IMPORTED}; {ONE_ROW_PER_WINDOW}",
+            ONE_ROW_PER_WINDOW,
             HOW_TO_CORRECT,
         )
 

@@ -4,8 +4,7 @@ import enum
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ..bulk.runner import Stop
-from ..output import excerpt, print_write_result, warn
+from ..output import Stop, excerpt, print_write_result, warn
 from .rejections import Rejections, warn_of_each, warn_of_rejections
 
 ADDED_EARLIER = (

@@ -9,8 +9,7 @@ from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Row
 from ..bulk.client import BulkClient
-from ..bulk.runner import Stop
-from ..output import excerpt
+from ..output import Stop, excerpt
 from .key import ImportKey
 from .rejections import Rejections, describe_rejection, describe_row
 from .replays import find_missing_counters, refuse_if_all_are_missing

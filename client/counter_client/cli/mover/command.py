@@ -8,8 +8,8 @@ import click
 
 from ..base import complete_name, main
 from ..bulk.barriers import wait_for_every_node
-from ..bulk.runner import RUN_AGAIN, BulkCommand, Runner, Stop, Wording
-from ..output import excerpt, is_terminal, print_write_result, warn
+from ..bulk.runner import RUN_AGAIN, BulkCommand, Runner, Wording
+from ..output import Stop, excerpt, is_terminal, print_write_result, warn
 from .reading import Contents, Move, read_contents, require_responses
 from .renaming import Renaming, parse_renamings
 from .writing import check_moves, find_early_expiries, send_moves, split_moves
@@ -99,7 +99,7 @@ def refuse_missing(renamings: list[Renaming], contents: Contents) -> None:
             problem = f"no counter begins with {old}; `counter ls` lists the names"
         else:
             problem = f"there is no counter {old}; give a whole name such as a@1d, or add --prefix"
-        raise Stop(problem, "nothing was moved")
+        raise Stop(problem)
 
 
 def print_plan(contents: Contents) -> None:

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 from counter_client import Row
 from counter_client.cli.csv_format.cells import parse_count
-from counter_client.cli.csv_format.layout import BadFile
 from counter_client.cli.csv_format.reading import read_lines, read_table
+from counter_client.cli.output import Stop
 
 ROWS = [Row("home@1d", "2026-12-03", 1200), Row("café@1d", "2026-12-04", 35)]
 
@@ -27,7 +27,7 @@ def table(header="name,start,count", line="{name},{start},{count}"):
 
 def refuse(text):
     """Return the error for a file, which must be refused."""
-    with pytest.raises(BadFile) as caught:
+    with pytest.raises(Stop) as caught:
         read(text)
     return str(caught.value)
 

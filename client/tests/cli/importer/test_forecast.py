@@ -25,7 +25,7 @@ def test_a_file_that_cannot_fit_is_refused_with_a_sufficient_value(run, load, li
     with run_node(f"{option}=2000") as url:
         for dry_run in (["--dry-run"], []):
             status, _, errors = load(*lines, options=[*mode, *dry_run, "--servers", url])
-            assert (status, len(errors.splitlines())) == (1, 2)
+            assert (status, len(errors.splitlines())) == (1, 3)
         assert run("ls", "--servers", url).stdout == ""
 
     with run_node(option, re.search(f"{option} to ([0-9]+)", errors)[1]) as url:

@@ -92,7 +92,7 @@ def test_the_advice_suits_the_reason(load, line, advice):
     with run_node("--max-counters", "2") as url:
         Counters(url).increment_many({"other": 1, "a@1d": 1} if line == "b,1" else {"other": 1})
         errors = load(line, options=["--servers", url]).stderr
-    assert errors.splitlines()[-1] == f"counter: nothing was imported; {advice}"
+    assert errors.splitlines()[-2:] == [f"counter: {advice}", "counter: nothing was imported"]
 
 
 @pytest.mark.parametrize("is_terminal, listed", [(True, 20), (False, 1000)])
@@ -182,7 +182,7 @@ def test_a_rejected_row_cannot_drive_the_terminal_or_forge_a_line(load):
     lines = ["\x1b]0;title\x07,1", '"x\ncounter: rows imported: 3",1', "y@1d,\x1b[2J,1"]
     errors = load(*lines, "z" * 4000 + ",1").stderr
     assert r"counter: \x1b]0;title\x07,: " in errors
-    assert [line.isprintable() and len(line) < 1000 for line in errors.splitlines()] == [True] * 6
+    assert [line.isprintable() and len(line) < 1000 for line in errors.splitlines()] == [True] * 7
 
 
 @pytest.mark.parametrize(
