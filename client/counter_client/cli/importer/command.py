@@ -34,8 +34,15 @@ from .checking import (
 )
 from .forecast import Forecast
 from .key import DEFAULT_TTL_S, bind_key, check_key, create_key
-from .rejections import HOW_TO_CORRECT, Rejections, refuse_rejected_rows, warn_of_rejections
-from .set_windows import add_up_shared_windows, list_suspects, refuse_partly_rejected_windows
+from .rejections import (
+    HOW_TO_CORRECT,
+    HOW_TO_SET,
+    IF_IMPORTED_BEFORE,
+    Rejections,
+    refuse_rejected_rows,
+    warn_of_rejections,
+)
+from .set_windows import add_up_windows, list_suspects
 from .summary import Outcome, Summary, report
 from .writing import Adder
 
@@ -130,7 +137,7 @@ def add_rows(
     has_forbidden_rows = any(reason.type == Problem.NOT_ALLOWED for reason in rejections.values())
     can_skip = len(rejections) < len(rows) and not has_forbidden_rows
     if rejections and not (can_skip and skip_rejected):
-        refuse_rejected_rows(rejections, add=key_name is not None, replace=False, can_skip=can_skip)
+        refuse_rejected_rows(rejections, [IF_IMPORTED_BEFORE] if key_name else [], can_skip)
     if midnights.are_ambiguous:
         refuse_moving_midnights(counters, (row for row in rows if row not in rejections), midnights)
     if dry_run:
@@ -163,14 +170,12 @@ def set_rows(runner: Runner, rows: list[Row], *, skip_rejected: bool, dry_run: b
     if not skip_rejected:
         forecast.require_room()
     accepted = [row for row in rows if row not in rejections]
-    if rejections and accepted and skip_rejected:
-        refuse_partly_rejected_windows(counters, accepted, rejections)
-    elif rejections:
+    if rejections and not (accepted and skip_rejected):
         # Suggest --skip-rejected only if it is plainly safe. Checking may take a request a row.
         can_skip = bool(accepted) and not list_suspects(accepted, rejections)
-        refuse_rejected_rows(rejections, add=False, replace=True, can_skip=can_skip)
+        refuse_rejected_rows(rejections, HOW_TO_SET, can_skip)
 
-    accepted = add_up_shared_windows(counters, accepted)
+    accepted = add_up_windows(counters, accepted, rejections)
     if dry_run:
         print_dry_run(len(accepted), rejections, forecast)
         return

@@ -2,7 +2,7 @@
 
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NoReturn
 
@@ -23,34 +23,27 @@ ADVICE_BY_PROBLEM: dict[str, str] = {
     Problem.NOT_ALLOWED: "remove those rows, or use a token that may write them",
 }
 CORRECT_THE_FILE = "correct the file"
+# A corrected file needs a new key, under which its other rows would count again.
 IF_IMPORTED_BEFORE = "if you have imported this file before, import only the rejected rows instead"
 HOW_TO_CORRECT = (
     "to correct an earlier import, run `counter diff IMPORTED.csv CORRECTED.csv`, without any"
     " skipped rows in IMPORTED.csv, and import its output with --add --key NEW-NAME"
 )
-ONE_ROW_PER_WINDOW = "--set needs one row for each window, dated at the window's start"
+HOW_TO_SET = ("--set needs one row for each window, dated at the window's start", HOW_TO_CORRECT)
 
 Rejections = dict[AnyRow, Reason]
 
 
-def refuse_rejected_rows(
-    rejections: Rejections, *, add: bool, replace: bool, can_skip: bool
-) -> NoReturn:
-    """List the rejected rows, and stop with the advice that suits their reasons."""
+def refuse_rejected_rows(rejections: Rejections, notes: Sequence[str], can_skip: bool) -> NoReturn:
+    """List the rejected rows, and stop with advice. The `notes` apply to correcting the file."""
     problems = {reason.type for reason in rejections.values()}
     remedies = sorted({ADVICE_BY_PROBLEM.get(problem, CORRECT_THE_FILE) for problem in problems})
     advice = " and ".join(remedies)
     if can_skip:
         advice += ", or use --skip-rejected"
 
-    notes = []
-    if CORRECT_THE_FILE in remedies:
-        if add:  # Under a new key, the other rows would count again.
-            notes = [IF_IMPORTED_BEFORE]
-        if replace:
-            notes = [ONE_ROW_PER_WINDOW, HOW_TO_CORRECT]
     warn_of_rejections(rejections, are_skipped=False)
-    raise Stop(advice, *notes)
+    raise Stop(advice, *notes) if CORRECT_THE_FILE in remedies else Stop(advice)
 
 
 def warn_of_rejections(

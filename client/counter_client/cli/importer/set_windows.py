@@ -21,70 +21,46 @@ from ...problems import Problem
 from ...values import AnyRow, Row
 from ..output import Stop, show_progress
 from .checking import Window, WindowFinder
-from .rejections import (
-    HOW_TO_CORRECT,
-    ONE_ROW_PER_WINDOW,
-    Rejections,
-    describe_row,
-    warn_of_rejections,
-)
+from .rejections import HOW_TO_SET, Rejections, describe_row, warn_of_rejections
 
 ZERO_DIGITS = str.maketrans("123456789", "000000000")
 
 
-def add_up_shared_windows(counters: Counters, rows: list[Row]) -> list[Row]:
-    """Return one row for each window, given rows that the nodes accept."""
-    # Each row is at the start of its window, so two that share a window differ in their format.
-    formats = {row.at: str(row.at).translate(ZERO_DIGITS) for row in rows}
-    formats_by_name = defaultdict(set)
-    for row in rows:
-        if row.at:
-            formats_by_name[row.name].add(formats[row.at])
-    mixed_names = {name for name, used in formats_by_name.items() if len(used) > 1}
+def add_up_windows(counters: Counters, accepted: list[Row], rejections: Rejections) -> list[Row]:
+    """Return one row for each window, or stop if a window has a rejected row too."""
+    suspects = list_suspects(accepted, rejections)
+    names = list_mixed_names(accepted) | {row.name for row in suspects}
 
     finder = WindowFinder(counters)
     sums: dict[Window, Row] = {}
     with show_progress("Comparing the windows of the rows"):
-        for row in rows:
-            if row.name in mixed_names:
+        for row in accepted:
+            if row.name in names:
                 window = finder.find(row)
                 earlier_amount = sums[window].amount if window in sums else 0
                 sums[window] = row._replace(amount=earlier_amount + row.amount)
-    return [row for row in rows if row.name not in mixed_names] + list(sums.values())
+
+        for suspect in suspects:
+            try:
+                if finder.find(suspect) in sums:
+                    warn_of_rejections(rejections)
+                    window_of = f"the window of {describe_row(suspect)}"
+                    raise Stop(f"{window_of} would be set without its rejected rows", *HOW_TO_SET)
+            except Refused as error:
+                if error.status != HTTPStatus.BAD_REQUEST:  # A row with a bad time has no window.
+                    raise
+    return [row for row in accepted if row.name not in names] + list(sums.values())
 
 
-def refuse_partly_rejected_windows(
-    counters: Counters, accepted: list[Row], rejections: Rejections
-) -> None:
-    """Stop if a rejected row is in the same window as a row that would be set."""
-    with show_progress("Comparing the rejected rows with the others"):
-        row = find_partly_rejected_window(counters, accepted, rejections)
-    if row:
-        warn_of_rejections(rejections)
-        raise Stop(
-            f"the window of {describe_row(row)} would be set without its rejected rows",
-            ONE_ROW_PER_WINDOW,
-            HOW_TO_CORRECT,
-        )
-
-
-def find_partly_rejected_window(
-    counters: Counters, accepted: list[Row], rejections: Rejections
-) -> AnyRow | None:
-    """Return the first rejected row that shares its window with an accepted row, or None."""
-    suspects = list_suspects(accepted, rejections)
-    names = {row.name for row in suspects}
-
-    finder = WindowFinder(counters)
-    windows_to_set = {finder.find(row) for row in accepted if row.name in names}
-    for row in suspects:
-        try:
-            if finder.find(row) in windows_to_set:
-                return row
-        except Refused as error:
-            if error.status != HTTPStatus.BAD_REQUEST:  # A row with a bad time has no window.
-                raise
-    return None
+def list_mixed_names(accepted: list[Row]) -> set[str]:
+    """Return the counters of which two accepted rows may share a window, without any request."""
+    # Each row is at the start of its window, so two that share a window differ in their format.
+    formats = {row.at: str(row.at).translate(ZERO_DIGITS) for row in accepted}
+    formats_by_name = defaultdict(set)
+    for row in accepted:
+        if row.at:
+            formats_by_name[row.name].add(formats[row.at])
+    return {name for name, used in formats_by_name.items() if len(used) > 1}
 
 
 def list_suspects(accepted: list[Row], rejections: Rejections) -> list[AnyRow]:
