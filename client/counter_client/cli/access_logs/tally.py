@@ -14,13 +14,12 @@ from datetime import date, datetime, timezone
 import click
 
 from ...client import Counters
-from ..output import warn
+from ..output import excerpt, warn
 from .files import MAX_LINE_BYTES
 from .formats import LogEntry, SkippedLine, parse_address, parse_line
-from .views import IGNORED, PageView, SiteOptions, escape, find_view, host_of, site_name
+from .views import IGNORED, PageView, SiteOptions, find_view, host_of, site_name
 
 MAX_EXAMPLES = 5
-MAX_EXAMPLE_LENGTH = 255
 # Captures the name of a query parameter, other than tracking parameters like utm_source and gclid.
 PARAMETER = re.compile(r"[?&](?!utm_|\w*clid=)([\w-]+)=")
 # Loopback and private addresses (RFC 1918 and RFC 4193). If a log shows these, it may be recording
@@ -204,6 +203,5 @@ def total_views(counts: Counter[str]) -> int:
 
 def list_most_common(counts: Counter[str]) -> str:
     """Return text such as "shop.example (1,200), wiki.example (7)"."""
-    # The names come from untrusted requests, so truncate them and escape control characters.
     examples = counts.most_common(MAX_EXAMPLES)
-    return ", ".join(f"{escape(name[:MAX_EXAMPLE_LENGTH])} ({count:,})" for name, count in examples)
+    return ", ".join(f"{excerpt(name)} ({count:,})" for name, count in examples)
