@@ -39,9 +39,12 @@ Batch = TypeVar("Batch", bound=Sequence[object])
 
 
 class Phase(enum.Enum):
-    CHECK = enum.auto()  # This includes whatever the command does first, such as reading a file.
-    WRITE = enum.auto()
-    CONFIRM = enum.auto()
+    """Each value is the last line of a command that stops in that phase."""
+
+    # This includes whatever the command does first, such as reading a file.
+    CHECK = "nothing was {done}; to {verb} the {items}, {remedy}"
+    WRITE = "stopped after {written:,} {items}; to finish, {remedy}"
+    CONFIRM = "to make sure that nothing is missing, {remedy}"
 
 
 class Wording(NamedTuple):
@@ -74,13 +77,8 @@ class Runner:
 
     def write(self, batches: Sequence[Batch], write_batch: Callable[[Batch], object]) -> None:
         """Call `write_batch` with each batch."""
-
-        def write_and_record(batch: Batch) -> None:
-            write_batch(batch)
-            self._items_written += len(batch)
-
         self._phase = Phase.WRITE
-        self._for_each(batches, write_and_record, self._wording.doing)
+        self._for_each(batches, write_batch, self._wording.doing)
 
     def confirm(self) -> None:
         """Wait until the writes would survive a crash, or warn if that cannot be arranged.
@@ -106,6 +104,8 @@ class Runner:
             for batch in batches:
                 handle(batch)
                 advance(len(batch))
+                if self._phase is Phase.WRITE:
+                    self._items_written += len(batch)
 
     # Stopping
 
@@ -123,9 +123,7 @@ class Runner:
             self._fail_after_request(error)
         except Exception as error:  # A traceback would exit with 1, for "nothing was counted".
             traceback.clear_frames(error.__traceback__)  # Free the rows, or printing may fail too.
-            has_written = bool(self.counters.transport.last_ids)
-            is_bad_argument = isinstance(error, OSError | ValueError) and not has_written
-            if self._phase is Phase.CHECK or is_bad_argument:
+            if self._phase is Phase.CHECK:
                 raise
             cause = "out of memory" if isinstance(error, MemoryError) else excerpt(repr(error))
             advice = self._advise(self._phase)
@@ -145,15 +143,8 @@ class Runner:
         fail(status, *lines, self._advise(phase))
 
     def _advise(self, phase: Phase) -> str:
-        """Return the last line of a command that has stopped in a phase."""
-        verb, _doing, done, items = self._wording
-        match phase:
-            case Phase.CHECK:
-                return f"nothing was {done}; to {verb} the {items}, {self.remedy}"
-            case Phase.WRITE:
-                return f"stopped after {self._items_written:,} {items}; to finish, {self.remedy}"
-            case Phase.CONFIRM:
-                return f"to make sure that nothing is missing, {self.remedy}"
+        words = self._wording._asdict()
+        return phase.value.format(**words, written=self._items_written, remedy=self.remedy)
 
 
 class BulkCommand(Command):
