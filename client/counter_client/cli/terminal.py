@@ -10,7 +10,7 @@ import contextlib
 import os
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from rich import box, progress
 from rich.bar import Bar
@@ -81,7 +81,7 @@ class ProgressLine:
     overwrite what the user is typing.
     """
 
-    def __init__(self, activity: str, total: int | None) -> None:
+    def __init__(self, activity: str, total: int | None, count_done: Callable[[], int]) -> None:
         columns: list[progress.ProgressColumn] = [
             progress.SpinnerColumn(),
             progress.TextColumn("{task.description}", markup=False),
@@ -93,6 +93,7 @@ class ProgressLine:
         self._console = _create_console(stderr=True)
         self._bar = progress.Progress(*columns, console=self._console)
         self._task = self._bar.add_task(activity, total=total)
+        self._count_done = count_done if total else lambda: 0
         self._has_ended = threading.Event()
         self._thread = threading.Thread(target=self._draw_until_ended, name="progress", daemon=True)
         self._lock = threading.Lock()  # guards the terminal's last line, and `_is_drawn`
@@ -107,10 +108,6 @@ class ProgressLine:
         self._thread.join()
         self._erase()
 
-    def advance(self, units: int) -> None:
-        """Record that some more units of work are finished."""
-        self._bar.advance(self._task, units)
-
     @contextlib.contextmanager
     def hidden(self) -> Iterator[None]:
         """Erase the bar for the duration of a block, which can then print a message."""
@@ -122,6 +119,7 @@ class ProgressLine:
         pause_s = PROGRESS_DELAY_S
         while not self._has_ended.wait(pause_s):
             pause_s = PROGRESS_INTERVAL_S
+            self._bar.update(self._task, completed=self._count_done())
             # After Ctrl-C, the terminal appends ^C, which must not wrap to another line.
             options = self._console.options.update_width(max(self._console.width - 3, 0))
             lines = self._console.render_lines(self._bar.get_renderable(), options, pad=False)

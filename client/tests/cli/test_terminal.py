@@ -183,11 +183,12 @@ def test_a_warning_replaces_the_bar_and_an_interrupt_erases_it(terminal, capsys)
         screen.append(capsys.readouterr().err)
         return "Working" in screen[-1]
 
-    with pytest.raises(KeyboardInterrupt), show_progress("Working", 2):
+    with pytest.raises(KeyboardInterrupt), show_progress("Working", 2, lambda: 1):
         wait_until(has_drawn_bar)
         warn("a message")
         wait_until(has_drawn_bar)
         raise KeyboardInterrupt
+    assert "50%" in screen[-1]
     lines = ("".join(screen) + capsys.readouterr().err).split("\n")
     assert [line.rpartition(ERASE_LINE)[2] for line in lines] == ["counter: a message", ""]
 

@@ -99,11 +99,11 @@ class Runner:
     def _for_each(
         self, batches: Sequence[Batch], handle: Callable[[Batch], object], activity: str
     ) -> None:
-        total = sum(map(len, batches))
-        with show_progress(f"{activity} {total:,} {self._wording.items}", total) as advance:
+        total, done = sum(map(len, batches)), 0
+        with show_progress(f"{activity} {total:,} {self._wording.items}", total, lambda: done):
             for batch in batches:
                 handle(batch)
-                advance(len(batch))
+                done += len(batch)
                 if self._phase is Phase.WRITE:
                     self._items_written += len(batch)
 
