@@ -3,7 +3,6 @@
 import contextlib
 import re
 from datetime import date, datetime, timedelta
-from typing import NamedTuple
 
 from ..months import MONTH, next_month
 from .windows import WIDTH
@@ -22,21 +21,13 @@ FORMATS_BY_UNIT = {
 HEADINGS_BY_WIDTH = {"1mo": "Month", "1w": "Week of", "1d": "Day", "1h": "Hour", "1m": "Minute"}
 
 
-class Period(NamedTuple):
-    """The values of --from and --to."""
-
-    start: str
-    end: str
-
-
-def to_period(time: str) -> Period | None:
-    """Return the period of a day or a month such as "2026-11", or None for any other text."""
+def find_end(time: str) -> str | None:
+    """Return the day after a day, or the month after one such as "2026-11", or else None."""
     with contextlib.suppress(ValueError, OverflowError):  # The date does not exist.
         if DAY.fullmatch(time):
-            next_day = date.fromisoformat(time) + timedelta(days=1)
-            return Period(time, next_day.isoformat())
+            return (date.fromisoformat(time) + timedelta(days=1)).isoformat()
         if MONTH.fullmatch(time):
-            return Period(time, next_month(time))
+            return next_month(time)
     return None
 
 

@@ -8,7 +8,9 @@ UNIT_SECONDS = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 
 
 def respell_window(name: str) -> str:
-    """Return a name that has an @ as the nodes list it: "a@1d" for "a@24h"."""
+    """Return a name as the nodes list it: "a@1d" for "a@24h"."""
+    if "@" not in name:
+        return name
     base_name, _, suffix = name.rstrip().partition("@")
     if (width := WIDTH.fullmatch(suffix)) and width["unit"] not in CALENDAR_UNITS:
         seconds = int(width["size"]) * UNIT_SECONDS[width["unit"]]

@@ -67,8 +67,7 @@ def quote_cell(cell: str) -> str:
 @lru_cache(maxsize=16_384)  # The rows of a counter then also share one string, which saves memory.
 def parse_name(cell: str) -> str:
     """Return the name in a cell, with its window as the nodes list it: "a@1d" for "a@24h"."""
-    name = unescape_formulas(cell)
-    return respell_window(name) if "@" in name else name
+    return respell_window(unescape_formulas(cell))
 
 
 def parse_count(cell: str) -> int:

@@ -32,9 +32,9 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
         raise click.UsageError("only one of the files can be -; save the other one first")
 
     old_table, new_table = read_both(before, after)
-    unique_names = list_unique_counters(old_table, new_table)
-    old = to_counts(old_table, new_table, unique_names)
-    new = to_counts(new_table, old_table, unique_names)
+    warn_of_unique_counters(old_table, new_table)
+    old = to_counts(old_table, new_table)
+    new = to_counts(new_table, old_table)
 
     absent = [key for key, count in old.items() if count and key not in new]
     if absent and not missing:
@@ -66,16 +66,13 @@ def read_both(before: TextIO, after: TextIO) -> tuple[Table, Table]:
     return old, new
 
 
-def list_unique_counters(*tables: Table) -> set[str]:
-    """Return the names of the unique counters, and warn that they are left out."""
+def warn_of_unique_counters(*tables: Table) -> None:
     names = {name for table in tables for name, _start in table.amounts}
-    unique_names = set(filter(is_unique, names))
-    if unique_names:
+    if unique_names := set(filter(is_unique, names)):
         warn(
             f"unique counters left out, since CSV lacks their members: {len(unique_names):,},"
             f" such as {excerpt(min(unique_names))}"
         )
-    return unique_names
 
 
 def describe(key: RowKey) -> str:

@@ -3,6 +3,7 @@
 from collections import defaultdict
 
 from ...months import MONTH
+from ...names import is_unique
 from ..csv_format.cells import Start
 from ..csv_format.reading import Table
 from ..windows import CALENDAR_UNITS
@@ -11,8 +12,8 @@ RowKey = tuple[str, str]  # A counter's name, and a date, an instant in UTC or "
 Counts = dict[RowKey, int]
 
 
-def to_counts(table: Table, other: Table, skipped_names: set[str]) -> Counts:
-    """Return the counts of a table, with its times spelled as those of the `other` table are."""
+def to_counts(table: Table, other: Table) -> Counts:
+    """Return a table's counts, except unique ones, with times spelled as in the `other` table."""
     # An export gives the start of a day both as a date and as an instant, so it also equals a file
     # of those instants. But another file can look like an export although its time zone is not the
     # cluster's. So rows that differ keep their own times, and are each corrected in the right day.
@@ -27,6 +28,6 @@ def to_counts(table: Table, other: Table, skipped_names: set[str]) -> Counts:
                 time = export_dates[time]
         elif name.endswith("mo") and MONTH.fullmatch(time):
             time += "-01"
-        if name not in skipped_names:
+        if not is_unique(name):
             counts[name, time] += amount
     return counts

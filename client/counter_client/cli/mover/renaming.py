@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import click
 
-from ...names import has_windows, is_unique
+from ...names import is_unique
 from ..output import excerpt
 from ..windows import respell_window
 
@@ -46,7 +46,7 @@ def parse_renamings(olds: Sequence[str], new: str, *, is_prefix: bool) -> list[R
     if is_prefix:
         check_prefixes(names)
     else:
-        names = [respell_window(name) if has_windows(name) else name for name in names]
+        names = list(map(respell_window, names))
         check_names(names)
 
     *olds, new = names
