@@ -6,7 +6,6 @@ forecast.py     Refuses a file for which the nodes certainly have no room.
 rejections.py   Lists the rejected rows, and gives advice.
 set_windows.py  Keeps --set from overwriting a window with only a part of its rows.
 key.py          Binds an import's key to its rows, so that no other rows can use the key.
-writing.py      Writes the batches.
-replays.py      Finds the counters that were erased after an earlier run had added to them.
+writing.py      Adds the batches that no earlier run has added.
 summary.py      Reports what became of the rows.
 """

@@ -1,8 +1,14 @@
-"""Writes the batches of an import.
+"""Adds the batches of an import, and notices if the counts of an earlier run are gone.
 
 The rows have been checked, but the earlier batches may fill a node. If the node then counted only
 part of a batch, it would still record the idempotency key, and a second run would never add the
 rest. So a batch is written atomically, unless it has rows to skip.
+
+A node *replays* a batch whose idempotency key it knows: it reports success, and adds nothing. That
+is what a rerun wants, unless the user has deleted the counters in order to load them again. But a
+counter also disappears when it is reset to 0, which applications do at any time, and traffic
+recreates a deleted one. So a rerun is refused only if all of the file's counters are gone.
+Otherwise it adds the missing batches, and summary.py lists the counters that it has found missing.
 """
 
 from ...errors import Refused
@@ -12,7 +18,6 @@ from ..bulk.client import BulkClient
 from ..output import Stop, excerpt
 from .key import ImportKey
 from .rejections import Rejections, describe_rejection, describe_row
-from .replays import find_missing_counters, refuse_if_all_are_missing
 from .summary import Outcome, Summary
 
 
@@ -47,12 +52,12 @@ class Adder:
         outcome, names, was_retried = self._send(batch, rejections)
         if outcome is not Outcome.IMPORTED:
             # Look now, since the next batch may recreate a counter that spans both.
-            missing = find_missing_counters(self._counters, names)
+            missing = self._find_missing(names)
             if names and missing == names and not self._has_seen_counts:
-                refuse_if_all_are_missing(self._counters, self._row_batches)
+                self._refuse_if_all_are_missing()
             if outcome is Outcome.ADDED_EARLIER and was_retried and not missing:
-                # If this run's first attempt has created these counters, then counting them among
-                # the earlier run's would hide that most of the earlier run's counters are gone.
+                # A rerun fails if most counters of the earlier run are gone. This run's own first
+                # attempt may have created these counters, so they must not count as survivors.
                 outcome = Outcome.RETRIED
                 self.summary.retried_names |= names
             elif outcome is Outcome.ADDED_EARLIER:  # Skipped rows need never have had a counter.
@@ -60,6 +65,26 @@ class Adder:
         self.summary.record(outcome, len(batch), rejections)
         self._has_seen_counts |= bool(names)
         self._index += 1
+
+    def _find_missing(self, names: set[str]) -> set[str]:
+        """Return those of the names that no counter has, as far as the caller may find out."""
+        # A batch is often sent twice because a node has failed, and a fresh read then fails until
+        # the cluster gives up on that node. So try an ordinary read first.
+        try:
+            missing = names.difference(self._counters.find_existing(names, fresh=False))
+            return missing.difference(self._counters.find_existing(missing, fresh="active"))
+        except Refused as error:
+            if error.type == Problem.TOKEN_MISSING:  # An anonymous caller may not list counters.
+                return set()
+            raise
+
+    def _refuse_if_all_are_missing(self) -> None:
+        names = {row.name for batch in self._row_batches for row in batch}
+        if self._find_missing(names) == names:
+            raise Stop(
+                "an earlier run added these rows, and their counters were reset or deleted since",
+                "to load the rows again, use --add with a new --key",
+            )
 
     def _check_again(self, batch: list[AnyRow]) -> Rejections:
         """Return the rows that a batch has to skip now, which must all be skippable."""
