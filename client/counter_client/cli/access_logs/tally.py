@@ -6,6 +6,7 @@ lines were skipped and any signs of a missing option, and prints both in a repor
 """
 
 import bisect
+import contextlib
 import ipaddress
 import re
 from collections import Counter, defaultdict
@@ -55,13 +56,6 @@ class RetainedDays:
 
         next_day_index = bisect.bisect_right(self._day_starts, time)
         return self._day_starts[next_day_index - 1].date()
-
-    def contains(self, day: date, time: datetime) -> bool:
-        """Return whether a time falls on a given retained day."""
-        try:
-            return self.find_day(time) == day
-        except SkippedLine:
-            return False
 
 
 class ReloadDetector:
@@ -156,8 +150,9 @@ class LogTally:
         """If the logs begin or end during `day`, and so may cover only part of it, say when."""
         edges = []
         for verb, time in (("begin", self._first_time), ("end", self._last_time)):
-            if self._retained_days.contains(day, time):
-                edges.append(f"{verb} at {time:%Y-%m-%d %H:%M %z}")
+            with contextlib.suppress(SkippedLine):  # That edge is on no retained day.
+                if self._retained_days.find_day(time) == day:
+                    edges.append(f"{verb} at {time:%Y-%m-%d %H:%M %z}")
         return f"the logs {' and '.join(edges)}" if edges else None
 
     def report(self) -> None:
