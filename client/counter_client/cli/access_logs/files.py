@@ -27,7 +27,7 @@ def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
     numbers_by_first_line = {}
     for number, path in enumerate(paths):
         if os.path.isfile(path):  # Skip pipes, which can be read only once.
-            with open(path, "rb") as file:
+            with click.open_file(path, "rb") as file:
                 if first_line := next(filter(bytes.strip, split_lines(file, path)), None):
                     numbers_by_first_line[first_line.rstrip()] = number
 

@@ -48,7 +48,7 @@ def test_a_first_import_succeeds_although_its_batch_is_sent_twice(run, load, mon
     find_existing = BulkClient.find_existing
 
     def fail_if_fresh(counters, names, *, fresh):
-        if fresh:
+        if fresh and names:
             raise Unreachable("a peer is down")
         return find_existing(counters, names, fresh=fresh)
 
