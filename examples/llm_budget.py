@@ -44,6 +44,8 @@ meter = Meter(counters, METER_NAME, dimensions=["model"])
 # An outage would fill the pool of asyncio.to_thread(), which asyncio also needs for DNS lookups.
 threads = ThreadPoolExecutor(16, thread_name_prefix="llm-budget")
 retries = ThreadPoolExecutor(4, thread_name_prefix="llm-budget-retry")
+# A full node may refuse a new team's bills for hours, which must not hold up the others' refunds.
+bill_retries = ThreadPoolExecutor(4, thread_name_prefix="llm-budget-bill")
 unfinished: set[object] = set()  # The tasks and futures that lifespan() waits for.
 
 
@@ -79,7 +81,8 @@ class Reservation:
     def settle(self, cost: int) -> None:
         """Bill `cost`, and refund the rest. If the nodes fail, finish that in the background."""
         check_amount(cost)
-        for write in self.prepare_bill(cost), self.prepare_refund(self.amount - cost):
+        bill, refund = self.prepare_bill(cost), self.prepare_refund(self.amount - cost)
+        for write, pool in (bill, bill_retries), (refund, retries):
             try:
                 write()
             except CounterError as error:
@@ -87,7 +90,7 @@ class Reservation:
                     log.error("cannot settle %s at %d: %s", self, cost, error)
                     raise
                 log.warning("queueing a write to settle %s at %d: %s", self, cost, error)
-                submit(retries, self.repeat, write)
+                submit(pool, self.repeat, write)
 
     async def settle_async(self, cost: int) -> None:
         """Like settle(), but finish in the background after MAX_WAIT_S, or if cancelled."""

@@ -457,7 +457,7 @@ def test_every_call_is_settled_once_although_a_node_is_killed(processes, load_ex
     for caller in callers:
         caller.result()
 
-    example.retries.shutdown()
+    wait_until(lambda: not example.unfinished)
     assert_totals(example, spent=sum(costs) + 7, billed=sum(costs) + 7)
 
 
@@ -474,7 +474,7 @@ def test_unconfirmed_reservation_is_refunded(processes, load_example):
 
     for node in processes.nodes[1:]:
         node.send_signal(signal.SIGCONT)
-    example.retries.shutdown()
+    wait_until(lambda: not example.unfinished)
     assert_totals(example, spent=30, billed=30)
 
 
@@ -487,5 +487,5 @@ def test_settlement_outlasts_an_outage_of_all_nodes(processes, load_example):
 
     for index in range(3):
         processes.start(index)
-    example.retries.shutdown()
+    wait_until(lambda: not example.unfinished)
     assert_totals(example, spent=30, billed=30)

@@ -126,9 +126,29 @@ def test_the_budget_example_bills_a_call_once_the_fault_is_over(node, monkeypatc
         assert example.unfinished
 
         node.end_fault()
-        example.retries.shutdown()
+        wait_until(lambda: not example.unfinished)
         assert example.meter.usage(at=reservation.start) == {("acme", "small"): 30}
         assert example.counters.count("budgets/acme/team@1mo", at=reservation.start) == 30
+
+
+@pytest.mark.parametrize("node", ["full node"], indirect=True)
+def test_refused_bills_do_not_hold_up_a_refund(node, monkeypatch):
+    monkeypatch.setenv("COUNTER_SERVERS", node.url)
+    monkeypatch.setenv("COUNTER_TOKEN", TOKEN)
+    example = SimpleNamespace(**runpy.run_path(str(EXAMPLES / "llm_budget.py")))
+    account = example.Account("acme", "alice", 100, 100)
+    with example.counters:
+        *billed, cancelled = [example.reserve(account, "small", 10) for _ in range(9)]
+        node.begin_fault()
+        try:
+            for reservation in billed:
+                reservation.settle(10)
+            refund = example.submit(example.retries, cancelled.repeat, cancelled.prepare_refund(10))
+            wait_until(refund.done)
+            assert example.counters.count("budgets/acme/team@1mo", at=cancelled.start) == 80
+        finally:
+            node.end_fault()
+        wait_until(lambda: not example.unfinished)
 
 
 def record_in_javascript(url):
