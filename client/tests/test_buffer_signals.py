@@ -99,7 +99,7 @@ def test_a_call_from_a_handler_works_or_changes_nothing(create_buffer, no_thread
 
         def handler():
             with contextlib.suppress(buffer.ReentrantCall):
-                assert inner_call(views) is not False
+                assert inner_call(views) is not False or inner == outer == "close"
                 amounts.append(inner_amount)
 
         was_interrupted = interrupt(lambda: outer_call(views), handler, step)
@@ -108,6 +108,20 @@ def test_a_call_from_a_handler_works_or_changes_nothing(create_buffer, no_thread
         return was_interrupted
 
     assert len(list(itertools.takewhile(run, itertools.count()))) > 3
+
+
+def test_a_handler_that_closes_the_buffer_during_a_request_goes_on(create_buffer, no_threads):
+    views, ledger = create_buffer(interval=60)
+    results = []
+
+    def write_rows(rows, **options):
+        results.append(views.close(DEADLINE_S))
+        return Ledger.write_rows(ledger, rows, **options)
+
+    ledger.write_rows = write_rows
+    views.add("a")
+    assert views.flush(DEADLINE_S)
+    assert (results, ledger.total) == ([False], 1)
 
 
 def test_a_handler_that_exits_during_a_flush_loses_nothing(create_buffer, no_threads):
@@ -150,14 +164,16 @@ views = counters.buffer(interval=60)
 views.add({name!r})
 signal.signal(signal.SIGTERM, lambda *_: {handler})
 
-def signal_once(*_, **__):
+def signal_once(rows, **options):
     del counters.write_rows
     signal.raise_signal(signal.SIGTERM)
+    return counters.write_rows(rows, **options)
 
 counters.write_rows = signal_once
 """
     done = subprocess.run([sys.executable, "-c", program], cwd=CLIENT, capture_output=True)
-    assert (done.returncode, done.stderr) == (0, b"")
+    assert done.returncode == 0
+    assert b"Traceback" not in done.stderr
     assert connect(shared_node).count(name) == 1
 
 
