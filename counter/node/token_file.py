@@ -97,13 +97,14 @@ def _split_words(text: str) -> list[list[str]]:
 def _is_nearly_valid(words: list[str]) -> bool:
     """Return whether a line has nearly a permission, a long token, and at most a prefix after it.
 
-    Each condition is needed to rule out errors such as "read /run/secrets/tokens: access denied".
+    The conditions rule out errors such as "read /run/secrets/tokens: access denied", or
+    "Read https://vault.example/tokens failed".
     """
     before_comment, _, _ = " ".join(words).partition("#")
     match before_comment.split():
         case [first, token] | [first, token, _] if len(token) >= MIN_RANDOM_TOKEN_LENGTH:
             similar = difflib.get_close_matches(first.lower(), PERMISSIONS, cutoff=MIN_SIMILARITY)
-            return bool(similar)
+            return bool(similar) and "://" not in token
     return False
 
 
