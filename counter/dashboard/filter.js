@@ -4,8 +4,10 @@
 // "views/blog/a" as "blog/a". The node matches only stored names, so the page asks it for each
 // pattern that the text may stand for.
 
-import {BAD_REQUEST, FORBIDDEN} from "dashboard/api.js";
+import {BAD_REQUEST} from "dashboard/api.js";
 import {Group} from "dashboard/groups.js";
+
+const NOT_ALLOWED = "/problems/not-allowed";
 
 // Splits a filter before a suffix such as @1d or @1d:unique. Any other @ is part of the name.
 const BEFORE_SUFFIX = /(?=@\d[\w:*]*$)/;
@@ -96,7 +98,7 @@ async function runSearch(get, patterns, limit) {
     try {
       return await get("counts", {match, by: 1, limit});
     } catch (error) {
-      if (error.status === FORBIDDEN) return {counts: {}, next: null};
+      if (error.problem?.type === NOT_ALLOWED && match !== "*") return {counts: {}, next: null};
       if (error.status !== BAD_REQUEST) throw error;
       refusals[index] = error;
       return null;
