@@ -98,9 +98,9 @@ def _describe_success(result: Result) -> EventResult:
 def _handle_rejection(node: Node, error: Rejected, *, has_counted: bool) -> EventResult:
     """Return the outcome of an event that the node has rejected, or else fail the whole request.
 
-    A client sets a rejected event aside. But a 503, as from a node that is stopping, says nothing
-    about the event, which the client should send again. So a 503 ends the request. If earlier
-    events have counted, it needs its own type, since every other 503 promises that nothing did.
+    A 503, as from a node that is stopping, says nothing about the event, and the client should try
+    another node. So a 503 ends the request. If earlier events have counted, it needs its own type,
+    since every other 503 promises that nothing did.
     """
     error = fullness.with_advice(node, error)
     node.monitor.record_skipped(error)

@@ -65,7 +65,8 @@ def remove_abandoned(*, beside: Iterable[str | None]) -> None:
         try:
             _remove_if_abandoned(lock)
         except (OSError, sqlite3.Error) as error:
-            if os.path.lexists(lock):  # Otherwise, another process has just deleted the copy.
+            # Another process may be deleting the same copy.
+            if os.path.lexists(lock) and not isinstance(error, FileNotFoundError):
                 log.warning("cannot delete the copy that a killed command has left: %s", error)
 
 

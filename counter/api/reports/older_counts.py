@@ -32,7 +32,8 @@ def require_none(report: Report, time_range: TimeRange, matches: list[str]) -> N
             since = report.store.calendar.label(time_range.suffix.width, start)
             detail = (
                 f"not all matching counters are kept from before {since}, but {counter} has older"
-                " counts; give a narrower prefix, or export without a period, which has everything"
+                " counts; give a narrower prefix, or export without a period and without groups,"
+                " which has everything"
             )
             raise Rejected(Reason.WINDOW_EXPIRED, detail, since=since, name=counter)
 
