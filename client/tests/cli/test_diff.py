@@ -75,6 +75,8 @@ def test_rows_that_only_before_has_need_a_choice(diff):
         ("a@3mo,2026-11-30,5", "a@3mo,2026-11-01,7"),
         ("a@1w,2026-11-02,1\na@1w,2026-11-08,5", "a@1w,2026-11-02,7"),
         ("a@1d,1796274000,1\na@1d,1796277600,5", "a@1d,1796274000,7"),
+        ("a@1d,1796259600,5", "a@1d,1796342400,7"),  # 23 hours apart
+        ("a@1mo,1794000000,5", "a@1mo,1796083200,7"),  # In New York, both are in November.
         ("a@1d,2026-12-03T05:00Z,1\na@1d,2026-12-03T06:00Z,5", "a@1d,2026-12-03T05:00Z,7"),
         ("a@1d,1796292000,5", "a@1d,1796292060,7"),
         ("a@1d,2026-11-03T23:00:00Z,5", "a@1d,2026-11-04,7"),
@@ -113,6 +115,8 @@ def test_a_row_that_is_no_sum_of_kept_rows_replaces_only_itself(diff, name, chan
         ("a@1w,2026-11-02,5", "a@1w,2026-11-09,7"),
         ("a@1mo,2026-11-30,5", "a@1mo,2026-12-31,7"),
         ("a@1d,1796292000,5", "a@1d,2026-12-05,7"),
+        ("a@1mo,1793491200,5", "a@1mo,1796083200,7"),  # November 1 and December 1, in UTC
+        ("a@1d,1796342400,5", "a@1d,1796256000,7"),  # two midnights
     ],
 )
 def test_a_window_may_be_added_beside_those_that_are_kept(diff, kept, added):

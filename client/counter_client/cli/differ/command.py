@@ -31,7 +31,10 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
     if before.name == after.name == "<stdin>":
         raise click.UsageError("only one of the files can be -; save the other one first")
 
-    old_table, new_table = read_both(before, after)
+    old_table, new_table = read_file(before, label="BEFORE: "), read_file(after, label="AFTER: ")
+    # The output has only Unix times for these rows, so `import` could not refuse them any more.
+    if new_table.midnights.are_ambiguous and not old_table.midnights.first_event_line:
+        raise Stop(f"AFTER: {new_table.midnights.describe_ambiguity()}")
     warn_of_unique_counters(old_table, new_table)
     old = to_counts(old_table, new_table)
     new = to_counts(new_table, old_table)
@@ -55,15 +58,6 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
     lines = [format_row(*key, new[key] - old.get(key, 0)) for key in changed]
     print_bytes("".join([f"{EXPORT_HEADER}\n", *lines]).encode())
     warn(f"rows that differ: {len(changed):,}")
-
-
-def read_both(before: TextIO, after: TextIO) -> tuple[Table, Table]:
-    """Return the contents of both files, or stop if they are unclear."""
-    old, new = read_file(before, label="BEFORE: "), read_file(after, label="AFTER: ")
-    # The output has only Unix times for these rows, so `import` could not refuse them any more.
-    if new.midnights.are_ambiguous and not old.midnights.first_event_line:
-        raise Stop(f"AFTER: {new.midnights.describe_ambiguity()}")
-    return old, new
 
 
 def warn_of_unique_counters(*tables: Table) -> None:

@@ -48,7 +48,11 @@ def find_overlap(kept: list[RowKey], old: Counts, new: Counts, after: Table) -> 
     for (name, time), count in new.items():
         if name in kept_times and count != old.get((name, time)):
             width = name.partition("@")[2]
-            suspects = list_starting_zones(width, time) if (name, time) in old else [ANY_ZONE]
+            suspects = list_starting_zones(width, time)
+            if (name, time) not in old:
+                # Just west of such a zone, an instant ends its window instead of starting it.
+                ending = [(zones[0] - ALL_ZONES.step,) for zones in suspects if zones != ANY_ZONE]
+                suspects = suspects + ending or [ANY_ZONE]
             if any(overlaps(name, width, time, zones) for zones in suspects):
                 return name, time
     return None
