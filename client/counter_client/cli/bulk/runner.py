@@ -140,6 +140,8 @@ class Runner:
         elif not self._items_written and not self.counters.has_counted:
             status = status_of(error)
             phase = Phase.CHECK if isinstance(error, NotCounted) else phase
+        if status is ExitStatus.REFUSED:
+            self.remedy = f"resolve that, and {self.remedy}"
         fail(status, *lines, self._advise(phase))
 
     def _advise(self, phase: Phase) -> str:

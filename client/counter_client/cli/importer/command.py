@@ -27,11 +27,7 @@ from ..bulk.runner import RUN_AGAIN, BulkCommand, Runner, Wording
 from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.midnights import Midnights
 from ..output import show_progress, warn
-from .checking import (
-    check_rows,
-    refuse_existing_counters,
-    refuse_moving_midnights,
-)
+from .checking import check_rows, refuse_existing_counters, refuse_moving_midnights
 from .forecast import Forecast
 from .key import DEFAULT_TTL_S, bind_key, check_key, create_key
 from .rejections import (

@@ -78,8 +78,9 @@ def describe_detour(outer: str, inner: str, new: str) -> str:
         moves.insert(1, (DETOUR + new.removeprefix(old), new))
     return "\n".join(
         [
-            f"\nSwitch your writers to NEW, and go through an unused prefix such as {DETOUR}, which"
-            " needs the --keep rule of OLD. Run each of these, even if counts are left or missing:",
+            f"\nSwitch your writers to NEW. Then take {old} through an unused prefix that you may"
+            " write, and that has the --keep rule of OLD. Run each of these, even if counts are"
+            " left or missing, and delete nothing before the last:",
             *(f"  counter move --prefix {shlex.join(each)}" for each in moves),
         ]
     )

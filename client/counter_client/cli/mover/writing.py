@@ -1,13 +1,10 @@
 """Checks and sends the batches of `counter move`."""
 
 import json
-from collections import defaultdict
-from datetime import datetime
 from functools import cache
 
 from ...errors import Refused
 from ...problems import Problem
-from ...transport.results import parse_time
 from ...values import MAX_BATCH_ROWS, Row, split_batches
 from ..bulk.client import BulkClient
 from ..output import excerpt
@@ -61,9 +58,9 @@ def find_early_expiries(counters: BulkClient, moves: list[Move]) -> list[Move]:
     for batch in split_moves(list({move.old: move for move in moves if move.at}.values())):
         rows = [Row(name, LONG_AGO, 0) for move in batch for name in (move.old, move.new)]
         result = counters.check_batch(rows)
-        since: dict[str, datetime] = defaultdict(lambda: parse_time(LONG_AGO))
+        since = {row.name: LONG_AGO for row in rows}  # A node's timestamps sort as text.
         for (row, _reason), problem in zip(result.rejected, result.fields["rejected"], strict=True):
-            since[row.name] = parse_time(problem.get("since", LONG_AGO))
+            since[row.name] = problem.get("since", LONG_AGO)
         early += [move for move in batch if since[move.new] > since[move.old]]
     return early
 
