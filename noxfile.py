@@ -12,6 +12,8 @@ import nox
 nox.options.reuse_venv = "yes"
 
 PINNED = ("--constraint", ".ci/constraints.txt")
+# Tests wait for nodes about half of the time, so it takes four workers to keep two cores busy.
+PYTEST = ("-m", "pytest", "-q", "-n", "4")
 
 # Besides the machine's own Python: the oldest supported one, the newest, and one without the GIL.
 OTHER_PYTHONS = ["python=3.10", "python=3.15", "python-freethreading=3.14"]
@@ -58,7 +60,7 @@ def mypy(session: nox.Session) -> None:
 def tests(session: nox.Session) -> None:
     """Run the default tests. Arguments after -- go to pytest."""
     session.install(*PINNED, "--editable", ".[test]")
-    session.run("python", "-m", "pytest", "-q", "-n", "3", *session.posargs)
+    session.run("python", *PYTEST, *session.posargs)
 
 
 # The other sessions
@@ -84,16 +86,16 @@ def all_tests(session: nox.Session) -> None:
     geckodriver = install_from_conda(session, "geckodriver")  # It is not in apt on Debian 12.
 
     path = f"{windows}/bin:{debian}/bin:{os.environ['PATH']}:{geckodriver}/bin"
-    options = ["-q", "-n", "2", "--require-all", "-m", "heavy or not heavy"]
-    session.run("python", "-m", "pytest", *options, *session.posargs, env={"PATH": path})
+    options = ["--require-all", "-m", "heavy or not heavy"]
+    session.run("python", *PYTEST, *options, *session.posargs, env={"PATH": path})
 
 
 @nox.session(default=False, tags=["ci"])
 def races(session: nox.Session) -> None:
     """Run the simulated scenarios under the race detector."""
     session.install(*PINNED, "--editable", ".[test]")
-    options = ["-q", "-n", "2", "--require-all", "-o", "usefixtures=race_detector"]
-    session.run("python", "-m", "pytest", *options, "tests/simulation")
+    options = ["--require-all", "-o", "usefixtures=race_detector"]
+    session.run("python", *PYTEST, *options, "tests/simulation")
 
 
 @nox.session(python=False, default=False, tags=["ci"])
@@ -109,7 +111,7 @@ def other_python(session: nox.Session, package: str) -> None:
     """Run the default tests on another version of Python."""
     python = install_from_conda(session, package, "pip") / "bin/python"
     session.run_install(python, "-m", "pip", "install", "-q", *PINNED, "--editable", ".[test]")
-    session.run(python, "-m", "pytest", "-q", "-n", "3", "--require-all", *session.posargs)
+    session.run(python, *PYTEST, "--require-all", *session.posargs)
 
 
 # Helpers
