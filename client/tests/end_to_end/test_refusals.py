@@ -12,7 +12,7 @@ from counter_client import Meter, Refused
 from counter_client.meter import is_invalid_event
 from scripted_node import response
 
-from tests.helpers import Process, run_program, wait_until, write_private
+from tests.helpers import Process, run_node, run_program, wait_until, write_private
 from tests.test_docs import find_blocks, read
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -109,6 +109,12 @@ def test_a_refused_record_is_not_invalid_unless_the_event_is(node, connect):
     assert not is_invalid_event(caught.value)
 
 
+def test_a_node_without_a_data_file_says_nothing_about_the_event(connect):
+    with run_node() as node, pytest.raises(Refused, match="--data") as caught:
+        Meter(connect(node.url), "tokens").record("a", "acme", 1, time=NOW)
+    assert not is_invalid_event(caught.value)
+
+
 def test_a_400_from_a_proxy_says_nothing_about_the_event(scripted_node, connect):
     with pytest.raises(Refused) as caught:
         Meter(connect(scripted_node(PROXY_ERROR)), "tokens").record("a", "acme", 1, time=NOW)
@@ -175,3 +181,9 @@ def test_the_javascript_example_keeps_a_valid_event(node):
 @pytest.mark.heavy
 def test_the_javascript_example_keeps_an_event_after_a_400_from_a_proxy(scripted_node):
     assert record_in_javascript(str(scripted_node(PROXY_ERROR))) == "retry"
+
+
+@pytest.mark.heavy
+def test_the_javascript_example_keeps_an_event_at_a_node_without_a_data_file():
+    with run_node() as node:
+        assert record_in_javascript(node.url) == "retry"
