@@ -1,7 +1,5 @@
 """Reads a file for `import` or `diff`, with a progress bar, warnings and errors."""
 
-import gc
-import sys
 from typing import TextIO
 
 import click
@@ -11,14 +9,10 @@ from .cells import quote_cell
 from .reading import Table, read_lines, read_table
 
 CSV_FILE = click.File(encoding="utf-8-sig")
-GC_THRESHOLD = 100_000
 
 
 def read_file(file: TextIO, *, label: str = "") -> Table:
     """Return the contents of a file, or stop if they are unclear. `label` begins each message."""
-    # With its default threshold, the garbage collector keeps rescanning the rows as they grow.
-    if sys.implementation.name == "cpython":  # PyPy has another collector, without a threshold.
-        gc.set_threshold(GC_THRESHOLD)
     try:
         with read_with_progress(read_lines(file), file, "Reading") as lines:
             table = read_table(lines)

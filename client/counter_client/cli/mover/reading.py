@@ -71,7 +71,7 @@ def choose_time(name: str, start: Time | None) -> Time | None:
     # A caller whose day has already begun may count in the cluster's tomorrow. Nodes accept that
     # window's date, but would reject its start as a time in the future.
     if isinstance(start, datetime) and name.endswith(CALENDAR_UNITS):
-        return start.date()
+        return start.date().isoformat()  # Each move is encoded three times, and text is fastest.
     return start
 
 

@@ -1,7 +1,6 @@
 """Checks and sends the batches of `counter move`."""
 
-import json
-from functools import cache
+from json.encoder import encode_basestring_ascii
 
 from ...errors import Refused
 from ...problems import Problem
@@ -10,7 +9,7 @@ from ..bulk.client import BulkClient
 from ..output import excerpt
 from .reading import Move
 
-# A row's share of a batch without its name, as in `: [["2026-11-03T10:00:00+01:00", -5]], `.
+# A row's share of a batch without its name, as in `"": [["2026-11-03T10:00:00+01:00", -5]], `.
 MAX_ROW_BYTES = 64
 LONG_AGO = "1970-01-01T00:00:00Z"
 
@@ -29,14 +28,10 @@ EXPLANATIONS: dict[str, str] = {
 def split_moves(moves: list[Move]) -> list[list[Move]]:
     """Split moves into batches. The two rows of a move always share a batch."""
 
-    @cache
-    def count_bytes(name: str) -> int:
-        return len(json.dumps(name)) + MAX_ROW_BYTES
+    def count_bytes(move: Move) -> int:
+        return len(encode_basestring_ascii(move.old + move.new)) + 2 * MAX_ROW_BYTES
 
-    def count_both(move: Move) -> int:
-        return count_bytes(move.old) + count_bytes(move.new)
-
-    return list(split_batches(moves, MAX_BATCH_ROWS // 2, count_both))
+    return list(split_batches(moves, MAX_BATCH_ROWS // 2, count_bytes))
 
 
 def check_moves(counters: BulkClient, batch: list[Move]) -> None:
