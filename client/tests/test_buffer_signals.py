@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import threading
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -124,14 +125,16 @@ def test_a_handler_that_closes_the_buffer_during_a_request_goes_on(create_buffer
     assert (results, ledger.total) == ([False], 1)
 
 
-def test_a_handler_that_exits_during_a_flush_loses_nothing(create_buffer, no_threads):
+@pytest.mark.parametrize("outer", ["close", "pending"])
+def test_a_handler_that_exits_during_a_call_loses_nothing(create_buffer, no_threads, outer):
+    outer_call, _amount = CALLS[outer]
     for step in itertools.count():
         views, ledger = create_buffer(interval=60)
         views.add("a", 1)
         views.add("b", 10)
         has_exited = True
         with contextlib.suppress(SystemExit):
-            has_exited = interrupt(views.flush, sys.exit, step)
+            has_exited = interrupt(partial(outer_call, views), sys.exit, step)
 
         assert views.flush(DEADLINE_S), step
         assert ledger.total == 11, step
