@@ -142,6 +142,26 @@ def test_a_handler_that_exits_during_a_call_loses_nothing(create_buffer, no_thre
             break
 
 
+def test_an_interrupted_request_leaves_the_lock_to_another_greenlet(create_buffer, no_threads):
+    """All greenlets of a thread count as the owner of a native lock."""
+    views, ledger = create_buffer(interval=60)
+    lock = views._sender.get()._lock
+
+    def write_rows(_rows, **_options):
+        lock.acquire()  # Another greenlet runs while this one waits for the response.
+        raise KeyboardInterrupt
+
+    ledger.write_rows = write_rows
+    views.add("a")
+    with pytest.raises(KeyboardInterrupt):
+        views.flush(DEADLINE_S)
+    assert buffer.is_held(lock)
+
+    lock.release()
+    del ledger.write_rows
+    assert views.flush(DEADLINE_S)
+
+
 def test_a_handler_that_raises_during_the_first_add_does_not_stop_later_sends(create_buffer):
     def run(step):
         views, ledger = create_buffer(interval=0.001)
