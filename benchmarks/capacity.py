@@ -28,7 +28,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -75,7 +75,7 @@ class History:
         self.pages = {f"views/posts/{d[:20]}@1d": NODES * n for n, d in enumerate(digests, 1)}
         self.customers = {f"cus_{d[:14]}": NODES * n for n, d in enumerate(digests, 1)}
 
-        now = datetime.now(timezone.utc)
+        now = datetime.now(UTC)
         self.last_month = f"{now.replace(day=1) - timedelta(days=1):%Y-%m}"
         self._today = int(now.timestamp() // DAY_S)
         self._this_month = (now.year - 1970) * 12 + now.month - 1
@@ -178,7 +178,7 @@ class Traffic:
         self._waits_s: dict[str, list[float]] = {kind: [] for kind in self._writes}
         self._pool = ThreadPoolExecutor(len(self._writes))
 
-    def __enter__(self) -> "Traffic":
+    def __enter__(self) -> Traffic:
         self._tasks = [self._pool.submit(self._repeat, *item) for item in self._writes.items()]
         return self
 
@@ -198,7 +198,7 @@ class Traffic:
     def _repeat(self, kind: str, send: Callable[[int, datetime], None]) -> None:
         for number in itertools.count():
             began_at = time.monotonic()
-            self._deliver(partial(send, number, datetime.now(timezone.utc)))
+            self._deliver(partial(send, number, datetime.now(UTC)))
             self._waits_s[kind].append(time.monotonic() - began_at)
             if self._stopped.wait(WRITE_PAUSE_S):
                 return

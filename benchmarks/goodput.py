@@ -18,7 +18,7 @@ import uuid
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from counter_client import CounterError, Counters, Event, Meter
@@ -29,7 +29,7 @@ PROCESSES = 4  # With a single process, the workers' GIL would limit the load.
 WARM_UP_S = 5.0
 EVENTS_PER_CALL = 100
 ENTRIES_PER_CALL = 1000
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 
 
 def record_events(counters: Counters, call_id: str) -> int:

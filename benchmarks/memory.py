@@ -2,7 +2,7 @@
 
 import http.client
 from contextlib import ExitStack, closing
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 
 from loads import PLAIN_NAME, WINDOWED_NAME, Table, redis_server, write, wrk
 from processes import HOST, run_cluster, synchronize
@@ -51,7 +51,7 @@ def measure_others() -> Table:
 
 def days_ago(ages: range) -> list[date]:
     """Return the days in UTC that have these ages, oldest first."""
-    today = datetime.now(timezone.utc).date()
+    today = datetime.now(UTC).date()
     return [today - timedelta(age) for age in reversed(ages)]
 
 

@@ -51,7 +51,7 @@ class Server:
         self.command = [*command, "--port", str(self.port)]
         self._log = log
 
-    def __enter__(self) -> "Server":
+    def __enter__(self) -> Server:
         self.start()
         return self
 

@@ -9,7 +9,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -57,10 +57,10 @@ def measure(rounds: int) -> Table:
         meter = Meter(counters, "tokens")
 
         def record() -> None:
-            meter.record(uuid.uuid4(), next(customers), 1, time=datetime.now(timezone.utc), cost=1)
+            meter.record(uuid.uuid4(), next(customers), 1, time=datetime.now(UTC), cost=1)
 
         def record_many() -> None:
-            now = datetime.now(timezone.utc)
+            now = datetime.now(UTC)
             batch = itertools.islice(customers, BATCH_SIZE)
             meter.record_many([Event(uuid.uuid4(), each, 1, time=now, cost=1) for each in batch])
 

@@ -11,7 +11,7 @@
 # After changing a mounted file, recreate the container. It does not see a file that an editor has
 # replaced, so SIGHUP is not enough.
 
-FROM python:3.13.18-slim-bookworm
+FROM python:3.15.1-slim-trixie
 
 COPY . /src
 # tzdata is for --time-zone.

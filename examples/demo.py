@@ -29,7 +29,7 @@ class Node:
         self.url = f"http://127.0.0.1:{self.port}"
         self._cleanup = cleanup
 
-    def start(self, seed: "Node | None" = None) -> None:
+    def start(self, seed: Node | None = None) -> None:
         """Start the process. The node joins the cluster through `seed`, if one is given."""
         command = [sys.executable, SERVER, "--port", str(self.port), "--log-level", "error"]
         if seed is not None:

@@ -12,8 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from datetime import datetime, timezone
-from typing import TypeVar
+from datetime import UTC, datetime
 from urllib.parse import quote
 
 from counter_client import (
@@ -35,7 +34,6 @@ METER_NAME = "llm-cost"
 MAX_WAIT_S = 5  # How long an async caller waits for a free thread, or for a settlement.
 STRICT_DEADLINE_S = 7  # With MAX_WAIT_S, this makes a reservation fail within about 12 seconds.
 
-T = TypeVar("T")
 Write = Callable[[], object]  # A write counts once, however often it is called.
 
 log = logging.getLogger(__name__)
@@ -140,7 +138,7 @@ def reserve(account: Account, model: str, max_cost: int) -> Reservation:
     """
     check_amount(max_cost)
     check_names(account.team, model)
-    start = datetime.fromtimestamp(time.time(), timezone.utc)
+    start = datetime.fromtimestamp(time.time(), UTC)
     reservation = Reservation(account, model, max_cost, start, uuid.uuid4())
     batch = {name: Bounded(amount=max_cost, max=limit) for name, limit in account.budgets().items()}
     write = reservation.prepare_strict_write("reserve", batch)
@@ -204,7 +202,9 @@ async def lifespan(_app: object) -> AsyncIterator[None]:
         await asyncio.sleep(0.1)
 
 
-def submit(pool: ThreadPoolExecutor, function: Callable[..., T], *arguments: object) -> Future[T]:
+def submit[T](
+    pool: ThreadPoolExecutor, function: Callable[..., T], *arguments: object
+) -> Future[T]:
     """Call a function in a thread, and make lifespan() wait for it."""
     future = pool.submit(function, *arguments)
     unfinished.add(future)

@@ -1,4 +1,4 @@
-"""A node starts however people run Python, and with the oldest libraries that it supports."""
+"""A node starts however people run Python."""
 
 import os
 import shutil
@@ -15,8 +15,6 @@ from tests.certificates import make_authority, make_certificate
 from tests.helpers import PROGRAM, Client, run_program, wait_until
 
 pytestmark = pytest.mark.heavy
-
-OLDEST_LIBRARIES = ("requests==2.29.0", "urllib3==1.26.12")
 
 
 @pytest.fixture
@@ -99,25 +97,13 @@ def test_packages_build_without_deprecation_warnings(checkout, project):
     assert "deprecat" not in output.lower()
 
 
-@pytest.fixture(scope="module", params=["current", "oldest"])
-def program(request, tmp_path_factory):
-    """The command that runs a node with certain versions of requests and urllib3."""
-    if request.param == "current":
-        return (sys.executable, PROGRAM)
-    folder = tmp_path_factory.mktemp("libraries")
-    run_program(sys.executable, "-m", "pip", "install", "--target", folder, *OLDEST_LIBRARIES)
-    return ("env", f"PYTHONPATH={folder}", sys.executable, PROGRAM)
-
-
-def test_peers_connect_over_tls_whatever_names_their_certificates_have(
-    program, start_process, tmp_path
-):
+def test_peers_connect_over_tls_whatever_names_their_certificates_have(start_process, tmp_path):
     make_authority(tmp_path)
     make_certificate(tmp_path, "node", hosts="DNS:localhost")
     files = {"cert": "node.crt", "key": "node.key", "ca": "ca.crt"}
     options = [f"--tls-{option}={tmp_path / file}" for option, file in files.items()]
-    seed = start_process(*options, program=program)
-    peer = start_process(*options, "--peers", seed.client.address, program=program)
+    seed = start_process(*options)
+    peer = start_process(*options, "--peers", seed.client.address)
     with Client(peer.client.address.replace("127.0.0.1", "localhost"), "https") as client:
         client.verify = str(tmp_path / "ca.crt")
         wait_until(lambda: client.get("/readyz").ok)

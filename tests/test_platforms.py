@@ -5,7 +5,6 @@ processes share a port, and it cannot send Ctrl-Break to another process.
 """
 
 import contextlib
-import os
 import signal
 import subprocess
 from pathlib import PureWindowsPath
@@ -16,6 +15,9 @@ from counter.http.connections import RESERVED_CONNECTIONS
 from tests.helpers import DEADLINE_S, PROGRAM, connect, require_program, wait_until
 
 pytestmark = pytest.mark.heavy
+
+# Skips the check of Python's version, since CI's Python for Windows is one release behind.
+RUN_MAIN = "import sys, counter_server; sys.exit(counter_server.main())"
 
 # Runs a node that receives Ctrl-Break as soon as a file named "stop" exists.
 BREAK_ON_REQUEST = """
@@ -43,10 +45,17 @@ def python():
         yield command
 
 
+@pytest.fixture(autouse=True)
+def import_path(monkeypatch):
+    """Let Python for Windows find the server and the client."""
+    folders = map(to_windows_path, [PROGRAM.parent, PROGRAM.parent / "client"])
+    monkeypatch.setenv("PYTHONPATH", ";".join(map(str, folders)))
+
+
 @pytest.fixture
 def start_on_windows(python, start_process):
     """Like `start_process`, but for a Windows node."""
-    return lambda *arguments: start_process(*arguments, program=(python, PROGRAM))
+    return lambda *arguments: start_process(*arguments, program=(python, "-c", RUN_MAIN))
 
 
 def to_windows_path(path):
@@ -84,7 +93,6 @@ def test_data_file_survives_a_crash_and_loads_on_linux(start_on_windows, start_p
 
 def test_ctrl_break_stops_a_node_gracefully(python, start_process, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PYTHONPATH", str(to_windows_path(PROGRAM.parent)))
     process = start_process(program=(python, "-c", BREAK_ON_REQUEST))
     (tmp_path / "stop").touch()
     assert process.wait() == 0
@@ -108,17 +116,14 @@ def test_days_are_local_with_the_tzdata_package(start_on_windows):
 def test_command_line_client_counts(python, start_process):
     node = start_process().client
     command = [python, "-m", "counter_client", "--servers", node.url, "incr", "café", "3"]
-    environment = os.environ | {"PYTHONPATH": str(to_windows_path(PROGRAM.parent / "client"))}
-    result = subprocess.run(
-        command, env=environment, input="", capture_output=True, text=True, timeout=DEADLINE_S
-    )
+    result = subprocess.run(command, input="", capture_output=True, text=True, timeout=DEADLINE_S)
     assert (result.returncode, result.stdout) == (0, "3\n"), result.stderr
     assert node.count("café") == 3
 
 
 def test_backup_restore_and_export_work_on_files_and_pipes(python, start_on_windows, tmp_path):
     def run(line, input=b""):
-        command = [python, PROGRAM, *line.split(), "--data", "counts.db"]
+        command = [python, "-c", RUN_MAIN, *line.split(), "--data", "counts.db"]
         options = {"cwd": tmp_path, "capture_output": True, "timeout": DEADLINE_S}
         return subprocess.run(command, input=input, **options)
 

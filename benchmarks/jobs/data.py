@@ -7,21 +7,18 @@ depth, and some are not ASCII. Amounts have a long tail.
 import random
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime, timedelta, timezone
-from typing import TypeVar
+from datetime import UTC, datetime, timedelta
 
 from counter_client import Row
 
-T = TypeVar("T")
-
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 DAYS = [str(NOW.date() - timedelta(age)) for age in range(400)]  # today comes first
 TODAY = DAYS[0]
 SECTIONS = ["blog", "docs/guides", "shop", "blog/tags", "talks/2026/slides", "über-uns", "日本語"]
 WORDS = "how to a fast guide release notes python install cluster monitoring café faq v2".split()
 
 
-def popular(items: Sequence[T], count: int) -> list[T]:
+def popular[T](items: Sequence[T], count: int) -> list[T]:
     """Draw `count` items by Zipf's law: the nth item is drawn 1/n times as often as the first."""
     weights = [1 / rank for rank in range(1, len(items) + 1)]
     return random.Random(count).choices(items, weights, k=count)
@@ -89,7 +86,7 @@ def downloads(count: int) -> list[Row]:
     return rows
 
 
-def totals(increments: Iterable[tuple[T, int]]) -> dict[T, int]:
+def totals[T](increments: Iterable[tuple[T, int]]) -> dict[T, int]:
     """Add up the amounts of each name."""
     sums: Counter[T] = Counter()
     for name, amount in increments:
@@ -102,7 +99,7 @@ def recent_totals(rows: Iterable[Row], days: int) -> dict[str, int]:
     return totals((name, count) for name, day, count in rows if day >= DAYS[days - 1])
 
 
-def chunks(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+def chunks[T](items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     """Split `items` into pieces of at most `size`."""
     for first in range(0, len(items), size):
         yield items[first : first + size]

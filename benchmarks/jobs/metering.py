@@ -76,7 +76,7 @@ def make_calls(count: int) -> list[Call]:
     ids = [f"call-{number}" for number in range(count)]
     customers = data.popular(data.slugs(count, "customers"), count)
     models = reversed(data.popular(MODELS, count))  # so that they do not depend on the customer
-    return list(map(Call, ids, customers, models, data.amounts(count)))
+    return list(map(Call, ids, customers, models, data.amounts(count), strict=True))
 
 
 def to_event(call: Call) -> Event:

@@ -11,14 +11,13 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from counter_client import Row
 from processes import Server, run_cluster
 
 from .interfaces import Client, Command, Http, Interface
 
-T = TypeVar("T")
 Sizes = Mapping[type[Interface], int]  # the usual size of a job, for each interface that has it
 
 
@@ -81,7 +80,7 @@ class Trial:
         """Return a new connection to a node, with which to prepare or check a job."""
         return Http(self.nodes[node], self.checkout, self.folder)
 
-    def measure(self, call: Callable[[], T], *, repeat: int = 1) -> T:
+    def measure[T](self, call: Callable[[], T], *, repeat: int = 1) -> T:
         """Record the cost of `call`, and return its result.
 
         A call that takes only milliseconds should be repeated. Its cost is then the mean.
@@ -105,7 +104,7 @@ class Trial:
         )
         return result
 
-    def measure_each(self, call: Callable[..., T], arguments: list[tuple[Any, ...]]) -> list[T]:
+    def measure_each[T](self, call: Callable[..., T], arguments: list[tuple[Any, ...]]) -> list[T]:
         """Record the total cost of a call for each tuple of `arguments`, and return the results."""
         return self.measure(lambda: [call(*each) for each in arguments])
 

@@ -11,10 +11,8 @@ from collections.abc import Iterable
 from datetime import date
 from decimal import Decimal
 from numbers import Number, Real
-from typing import SupportsIndex, TypeGuard, TypeVar, cast
+from typing import SupportsIndex, TypeGuard, cast
 from uuid import UUID
-
-T = TypeVar("T")
 
 MAX_ACKS = 1000  # Nodes refuse more.
 
@@ -84,7 +82,7 @@ def to_acks(value: int) -> int:
     return int(value)
 
 
-def to_list(argument: str, values: Iterable[T]) -> list[T]:
+def to_list[T](argument: str, values: Iterable[T]) -> list[T]:
     """Return any iterable as a list, except for str, bytes and an exhausted generator."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise TypeError(f"`{argument}` must be a list, not {values!r}")
@@ -94,7 +92,7 @@ def to_list(argument: str, values: Iterable[T]) -> list[T]:
     return list(values)
 
 
-def to_dict(argument: str, pairs: Iterable[tuple[str, T]]) -> dict[str, T]:
+def to_dict[T](argument: str, pairs: Iterable[tuple[str, T]]) -> dict[str, T]:
     """Like dict(), but refuse a repeated name instead of dropping all but its last value."""
     values = {}
     for name, value in pairs:

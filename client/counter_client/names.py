@@ -70,7 +70,7 @@ def is_unique(name: str) -> bool:
 
 
 def common_prefix(names: Collection[str]) -> str:
-    """Return the longest prefix of one or more names. Python 3.15 deprecates the one in os.path."""
+    """Return the longest prefix of one or more names. The one in os.path is deprecated."""
     # Whatever the first and the last name in sorted order share, the names between them do too.
     first, last = min(names), max(names)
     for index, character in enumerate(first):

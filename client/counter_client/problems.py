@@ -3,7 +3,7 @@
 import enum
 
 
-class Problem(str, enum.Enum):
+class Problem(enum.StrEnum):
     """An RFC 9457 problem type, to compare with `CounterError.type` or `Reason.type`.
 
     Those attributes hold the node's plain string, never a member of this enum. A node may send a

@@ -10,13 +10,9 @@ import functools
 import sys
 import traceback
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def hides_token(function: Callable[P, T]) -> Callable[P, T]:
+def hides_token[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Make any exception from `function` lose the variables of that call and of those below it."""
 
     @functools.wraps(function)

@@ -1,11 +1,11 @@
 """Builds the lines of access logs."""
 
 import json
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 PERSON = "Mozilla/5.0 (Linux; Android 13; CUBOT P80) AppleWebKit/537.36 Chrome/140.0 Safari/537.36"
 # The clock is read once, so that all lines agree on the date even if the tests run past midnight.
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 
 
 def log_line(

@@ -2,10 +2,9 @@
 
 import enum
 import math
-import sys
 import uuid
 from collections import UserString
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 import pytest
@@ -133,13 +132,12 @@ def test_a_setting_may_be_any_kind_of_number(shared_node, connect):
 
 def test_an_enum_is_the_same_id_as_its_value(counters):
     meter = Meter(counters, "enums", period=to_enum("1mo"), durable=False)
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     for each in (to_enum("welcome"), "welcome"):
         assert counters.increment("welcomes", key=each) == 1
         assert meter.record(each, "enum", 5, time=now).total == 5
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="an f-string gives the enum's value")
 def test_a_meter_that_counts_under_the_label_of_an_enum_says_so(counters, caplog):
     Meter(counters, to_enum("tokens"))
     assert "Choice.ONE does not share its usage with 'tokens'" in caplog.text

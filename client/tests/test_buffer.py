@@ -320,7 +320,7 @@ def test_a_later_add_starts_the_thread_that_could_not_start(counters):
 
 
 def test_a_string_enum_names_the_same_counter_as_its_value(counters):
-    class Name(str, enum.Enum):
+    class Name(str, enum.Enum):  # noqa: UP042, since this kind formats as "Name.ORDERS"
         ORDERS = "enumerated"
 
     with counters.buffer() as buffer:

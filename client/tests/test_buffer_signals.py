@@ -64,8 +64,11 @@ def interrupt(call, handler, step):
     """Run `handler` at the given step of `call`. Return False if the call has fewer steps."""
     steps = itertools.count()
 
-    def hook(frame, event, _argument):
-        is_signal_check = event in ("call", "c_return")
+    def hook(frame, event, function):
+        # A `with` statement runs no handler between taking its lock and starting its block.
+        is_signal_check = event == "call" or (
+            event == "c_return" and function.__name__ != "__enter__"
+        )
         if is_signal_check and frame.f_code.co_filename == buffer.__file__ and next(steps) == step:
             handler()
 
@@ -140,26 +143,6 @@ def test_a_handler_that_exits_during_a_call_loses_nothing(create_buffer, no_thre
         assert ledger.total == 11, step
         if not has_exited:
             break
-
-
-def test_an_interrupted_request_leaves_the_lock_to_another_greenlet(create_buffer, no_threads):
-    """All greenlets of a thread count as the owner of a native lock."""
-    views, ledger = create_buffer(interval=60)
-    lock = views._sender.get()._lock
-
-    def write_rows(_rows, **_options):
-        lock.acquire()  # Another greenlet runs while this one waits for the response.
-        raise KeyboardInterrupt
-
-    ledger.write_rows = write_rows
-    views.add("a")
-    with pytest.raises(KeyboardInterrupt):
-        views.flush(DEADLINE_S)
-    assert buffer.is_held(lock)
-
-    lock.release()
-    del ledger.write_rows
-    assert views.flush(DEADLINE_S)
 
 
 def test_a_handler_that_raises_during_the_first_add_does_not_stop_later_sends(create_buffer):

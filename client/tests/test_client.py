@@ -1,7 +1,7 @@
 """The `Counters` API, against a real node."""
 
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from counter_client import (
@@ -163,7 +163,7 @@ def test_a_buffer_and_a_meter_that_need_one_node_send_plain_writes(scripted_node
 
     node = scripted_node(response(200, {"counts": {"credit/acme/balance": 5}}))
     meter = Meter(connect(node), "tokens", durable=False)
-    meter.add_credit("payment-1", "acme", 5, time=datetime.now(timezone.utc))
+    meter.add_credit("payment-1", "acme", 5, time=datetime.now(UTC))
     assert node.requests[-1].query == {}
 
 

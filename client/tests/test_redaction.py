@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from counter_client import CounterError, Counters, Event, Meter
@@ -10,7 +10,7 @@ from counter_client.aio import AsyncCounters
 from scripted_node import COUNTED, CUT, DEAD_NODE, HANG, response
 
 TOKEN = "s3cr3t-s3cr3t"
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 SHORT_TIMEOUTS = {"timeout": 0.05, "deadline": 0.2}
 
 CALLS = {

@@ -106,11 +106,12 @@ class Duplicates:
     numbers: Sequence[int]  # seq, window, amount, seq, window, amount, ...
 
     @classmethod
-    def pack(cls, duplicates: Iterable[Duplicate]) -> "Duplicates":
+    def pack(cls, duplicates: Iterable[Duplicate]) -> Duplicates:
         return cls(pack([number for duplicate in duplicates for number in duplicate]))
 
     def __iter__(self) -> Iterator[Duplicate]:
-        return map(Duplicate, self.numbers[0::3], self.numbers[1::3], self.numbers[2::3])
+        numbers = self.numbers
+        return map(Duplicate, numbers[0::3], numbers[1::3], numbers[2::3], strict=False)
 
 
 class Cutoff(NamedTuple):

@@ -13,9 +13,6 @@ from counter.errors import ConfigError, DamagedFile, DataFileError
 
 log = logging.getLogger("counter.datafile")
 
-# The sqlite3 module has these result codes only since Python 3.11.
-SQLITE_CORRUPT = 11
-SQLITE_NOTADB = 26
 MAX_QUOTED_CHARS = 500
 
 
@@ -53,7 +50,7 @@ def explain_errors(path: str, output: str | None = None) -> Iterator[None]:
     """
     try:
         yield
-    except (DataFileError, ConfigError):
+    except DataFileError, ConfigError:
         raise
     except ForeignSchema as error:
         raise DataFileError(
@@ -82,9 +79,8 @@ def shows_damage(error: Exception) -> bool:
     """Return whether an error means that a file is corrupt, according to our checks or SQLite's."""
     if code := getattr(error, "sqlite_errorcode", None):
         primary_code = code & 0xFF
-        return primary_code in (SQLITE_CORRUPT, SQLITE_NOTADB)
-    # Python 3.10 has no error codes. There, a plain DatabaseError in practice means one of the two.
-    return type(error) in (FailedCheck, sqlite3.DatabaseError)
+        return primary_code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+    return isinstance(error, FailedCheck)
 
 
 def _shorten(text: str) -> str:

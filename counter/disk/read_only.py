@@ -23,7 +23,6 @@ from pathlib import Path
 from counter.disk import database, sidecars
 from counter.errors import DataFileError
 
-SQLITE_READONLY_ROLLBACK = 776  # The sqlite3 module has this result code only since Python 3.11.
 # See https://sqlite.org/fileformat.html.
 SUPER_JOURNAL_TRAILER = bytes.fromhex("d9d505f920a163d7")
 WRITE_VERSION_OFFSET = 18
@@ -65,8 +64,8 @@ def _try_in_place(stack: ExitStack, path: str, timeout_s: float) -> sqlite3.Conn
     try:
         return stack.enter_context(database.connect(path, timeout_s, is_read_only=True))
     except sqlite3.OperationalError as error:
-        code = getattr(error, "sqlite_errorcode", SQLITE_READONLY_ROLLBACK)
-        if code == SQLITE_READONLY_ROLLBACK and sidecars.beside(path, "journal").is_file():
+        needs_rollback = error.sqlite_errorcode == sqlite3.SQLITE_READONLY_ROLLBACK
+        if needs_rollback and sidecars.beside(path, "journal").is_file():
             return None
         raise
 

@@ -45,7 +45,7 @@ def take(data_path: str) -> str | None:
             file.truncate(0)
             os.fsync(file.fileno())
         path.unlink()
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return None  # A new writer id is always safe.
     return writer if fingerprint == _fingerprint(data_path) else None
 

@@ -97,7 +97,7 @@ def _check_requests() -> None:
     version = tuple(map(int, re.findall("[0-9]+", requests.__version__)))
     if version < MIN_REQUESTS_VERSION:
         raise ConfigError(
-            f"requests {requests.__version__} can stall replication, so a node needs 2.29 or later;"
+            f"requests {requests.__version__} can stall replication, so a node needs a later one;"
             f" run: {preflight.suggest_install_command()}"
         )
 

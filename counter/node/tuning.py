@@ -38,11 +38,11 @@ class Tuning:
 def tune_process(config: Config) -> Tuning:
     """Configure the interpreter. This may fork, so call it before any thread is started.
 
-    It pauses CPython's garbage collector, which would otherwise rescan the counts again and again
+    It pauses the garbage collector, which would otherwise rescan the counts again and again
     while they load. The caller must call start_threads() on the result, or it stays paused.
     """
     interpreter.tune_interpreter()
-    interpreter.pause_gc()
+    gc.disable()
     return Tuning(can_pin=not config.no_pinning and can_be_pinned())
 
 
@@ -65,6 +65,5 @@ def exempt_counts_from_gc(node: Node) -> None:
     if not is_done():
         gc.enable()  # Failed attempts to join may leave garbage, which must not pile up.
         progress.wait_until(is_done, math.inf)
-    if hasattr(gc, "freeze"):  # PyPy has no freeze(), but its collector is incremental.
-        gc.freeze()
+    gc.freeze()
     gc.enable()

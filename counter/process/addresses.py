@@ -89,5 +89,5 @@ def local_host_towards(address: str) -> str:
         with socket.socket(address_family(host), socket.SOCK_DGRAM) as probe:
             probe.connect((host, port))  # For UDP, this selects a route and sends nothing.
             return str(probe.getsockname()[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "127.0.0.1"

@@ -24,16 +24,14 @@ import time
 from pathlib import Path
 from typing import NoReturn
 
-if sys.platform == "linux" and sys.implementation.name == "pypy":
-    from counter.process.pypy import sched_getaffinity, sched_setaffinity
-elif sys.platform == "linux":
+if sys.platform == "linux":
     from os import sched_getaffinity, sched_setaffinity
 
 log = logging.getLogger("counter.system")
 
 PINNING_INTERVAL_S = 0.25
 # These are shares of a core. The first is low because the threads of an unpinned node spend time
-# waiting for the GIL. On PyPy, such a node uses as little as 50% even under full load.
+# waiting for the GIL.
 PIN_ABOVE = 0.4
 UNPIN_BELOW = 0.8
 CORE_FIELD = 39 - 3  # `processor` is field 39 in proc_pid_stat(5), and field 3 follows the command.
@@ -44,8 +42,7 @@ def can_be_pinned() -> bool:
 
     This forks the process, so call it before any thread is started.
     """
-    has_gil = getattr(sys, "_is_gil_enabled", lambda: True)()
-    if not has_gil or sys.platform != "linux":
+    if not sys._is_gil_enabled() or sys.platform != "linux":
         return False
 
     # A sandbox may kill the process that makes the call, as systemd does with the common setting

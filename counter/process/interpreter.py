@@ -6,9 +6,6 @@ import importlib
 import sys
 import threading
 
-if sys.implementation.name == "pypy":
-    from counter.process import pypy
-
 GC_THRESHOLD = 10_000
 THREAD_STACK_BYTES = 8 * 1024 * 1024
 M_ARENA_MAX = -8  # This parameter of mallopt() is defined in glibc's malloc.h.
@@ -17,21 +14,12 @@ M_ARENA_MAX = -8  # This parameter of mallopt() is defined in glibc's malloc.h.
 def tune_interpreter() -> None:
     """Configure Python for a process with many threads and millions of long-lived objects."""
     # With the default threshold, the garbage collector keeps rescanning the counters as they grow.
-    if sys.implementation.name == "cpython":  # PyPy has another collector, without a threshold.
-        gc.set_threshold(GC_THRESHOLD)
-    if sys.implementation.name == "pypy":
-        pypy.repair_tls_errors()
+    gc.set_threshold(GC_THRESHOLD)
 
     if sys.platform == "linux":
         # With musl's small default stacks, parsing deeply nested JSON would crash the process.
         threading.stack_size(THREAD_STACK_BYTES)
         _use_one_malloc_arena()
-
-
-def pause_gc() -> None:
-    """Disable CPython's cyclic garbage collector until gc.enable() is called."""
-    if sys.implementation.name == "cpython":  # PyPy has no reference counting to fall back on.
-        gc.disable()
 
 
 def _use_one_malloc_arena() -> None:

@@ -4,7 +4,7 @@ import json
 import logging
 import math
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from counter.process.clock import Clock
 
@@ -53,7 +53,7 @@ def _escape(character: re.Match[str]) -> str:
 
 def _format_timestamp(record: logging.LogRecord) -> str:
     """Return the time of a record in UTC, such as 2026-11-14T22:13:20.250Z."""
-    time = datetime.fromtimestamp(record.created, timezone.utc)
+    time = datetime.fromtimestamp(record.created, UTC)
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 

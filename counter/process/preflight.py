@@ -4,7 +4,7 @@ import importlib.util
 import signal
 import sys
 
-MIN_PYTHON_VERSION = (3, 10)
+MIN_PYTHON_VERSION = (3, 15)
 
 
 def check() -> None:
@@ -13,7 +13,7 @@ def check() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
     if sys.version_info < MIN_PYTHON_VERSION:
-        sys.exit(f"Python 3.10 or later is required, but {sys.executable} is older")
+        sys.exit(f"Python 3.15 or later is required, but {sys.executable} is older")
     if not _is_installed("requests"):
         sys.exit(f"requests is not installed; run: {suggest_install_command()}")
 

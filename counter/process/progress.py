@@ -14,9 +14,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
-
-T = TypeVar("T")
 
 INTERVAL_S = 2.0  # The time before the first report, and between reports at a terminal.
 LOG_INTERVAL_S = 10.0  # The time between reports that go to a file or a pipe.
@@ -42,7 +39,7 @@ class Tracker:
         """Begin a step whose size is unknown."""
         self._step = Step(activity)
 
-    def track(self, activity: str, items: Iterable[T], total: int) -> Iterator[T]:
+    def track[T](self, activity: str, items: Iterable[T], total: int) -> Iterator[T]:
         """Yield `items`, as a step that is done once `total` of them have been consumed."""
         step = self._step = Step(activity, total)
         for item in items:

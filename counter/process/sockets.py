@@ -26,7 +26,7 @@ def allow_open_files(wanted: int) -> int:
 
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (new_limit, hard_limit))
-        except (OSError, ValueError):  # On macOS, the real maximum is below the reported one.
+        except OSError, ValueError:  # On macOS, the real maximum is below the reported one.
             return soft_limit
         return new_limit
 

@@ -2,7 +2,6 @@
 
 import gc
 import io
-import sys
 import weakref
 from email.utils import parsedate_to_datetime
 from unittest.mock import Mock
@@ -156,7 +155,6 @@ def no_garbage_collection():
     gc.enable()
 
 
-@pytest.mark.skipif(sys.implementation.name != "cpython", reason="requires reference counting")
 def test_a_refused_internal_request_is_freed_at_once(node, no_garbage_collection):
     request = HttpRequest("POST", "/internal/sync", "1.1", headers={}, stream=io.BytesIO())
     stream_ref = weakref.ref(request.stream)  # HttpRequest does not support weak references.

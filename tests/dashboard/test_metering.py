@@ -1,7 +1,7 @@
 """The dashboard with the counters that the client's Meter writes."""
 
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from counter_client import Counters, Meter, escape_name
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.heavy
 @pytest.fixture
 def node(noon, node):
     """A node on which one customer has used two meters, and has passed a threshold."""
-    now = datetime.fromtimestamp(time.time(), timezone.utc)
+    now = datetime.fromtimestamp(time.time(), UTC)
     model = {"model": "openai/gpt-4o"}
     with Counters(node.url) as counters:
         tokens = Meter(counters, "tokens", dimensions=["model"], durable=False)

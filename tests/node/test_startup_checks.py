@@ -66,7 +66,7 @@ def test_other_commands_take_the_options_that_a_node_refuses(node):
 )
 def test_requests_before_2_29_is_refused(start, monkeypatch, version, is_refused):
     monkeypatch.setattr("requests.__version__", version)
-    assert ("needs 2.29 or later; run: " in (start("") or "")) == is_refused
+    assert ("needs a later one; run: " in (start("") or "")) == is_refused
 
 
 def test_sqlite_before_3_27_is_refused_only_for_a_data_file(start, monkeypatch):

@@ -13,17 +13,12 @@ import pytest
 from counter.process import affinity
 from tests.helpers import PROGRAM, run_program
 
-if sys.platform != "linux" or len(affinity.sched_getaffinity(0)) < 2:
+if sys.platform != "linux" or len(os.sched_getaffinity(0)) < 2:
     pytest.skip("requires Linux and two cores", allow_module_level=True)
 
 
-def cores_of(thread_id):
-    """Return the cores that a thread may use. PyPy has no os.sched_getaffinity()."""
-    return affinity.sched_getaffinity(thread_id)
-
-
 THIS_THREAD = 0
-ALL_CORES = cores_of(THIS_THREAD)
+ALL_CORES = os.sched_getaffinity(THIS_THREAD)
 
 
 @pytest.fixture
@@ -61,24 +56,24 @@ def start_thread():
 
 def test_a_node_with_little_to_do_may_use_any_core(run_for_a_second):
     run_for_a_second(cpu_s=0.3)
-    assert cores_of(THIS_THREAD) == ALL_CORES
+    assert os.sched_getaffinity(THIS_THREAD) == ALL_CORES
 
 
 def test_all_threads_of_a_saturated_node_stay_on_one_core(run_for_a_second, start_thread):
     thread_id = start_thread()
 
     run_for_a_second(cpu_s=1.0)
-    [core] = cores_of(THIS_THREAD)
+    [core] = os.sched_getaffinity(THIS_THREAD)
     run_for_a_second(cpu_s=1.0)
 
-    assert cores_of(THIS_THREAD) == {core}
-    assert cores_of(thread_id) == {core}
+    assert os.sched_getaffinity(THIS_THREAD) == {core}
+    assert os.sched_getaffinity(thread_id) == {core}
 
 
 def test_a_busy_node_is_pinned_before_it_fills_a_core(run_for_a_second):
-    """Under full load, PyPy uses only 50 to 70% of a core until it is pinned."""
+    """Until a node is pinned, its threads spend part of their time waiting for the GIL."""
     run_for_a_second(cpu_s=0.5)
-    assert len(cores_of(THIS_THREAD)) == 1
+    assert len(os.sched_getaffinity(THIS_THREAD)) == 1
 
 
 def test_a_node_that_has_to_share_its_core_is_released(run_for_a_second, start_thread):
@@ -87,8 +82,8 @@ def test_a_node_that_has_to_share_its_core_is_released(run_for_a_second, start_t
 
     run_for_a_second(cpu_s=0.5)
 
-    assert cores_of(THIS_THREAD) == ALL_CORES
-    assert cores_of(started_while_pinned) == ALL_CORES
+    assert os.sched_getaffinity(THIS_THREAD) == ALL_CORES
+    assert os.sched_getaffinity(started_while_pinned) == ALL_CORES
 
 
 def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second):
@@ -96,19 +91,19 @@ def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second
     affinity.sched_setaffinity(THIS_THREAD, chosen)
 
     run_for_a_second(cpu_s=1.0)
-    assert cores_of(THIS_THREAD) == chosen
+    assert os.sched_getaffinity(THIS_THREAD) == chosen
     run_for_a_second(cpu_s=0.1)
-    assert cores_of(THIS_THREAD) == chosen
+    assert os.sched_getaffinity(THIS_THREAD) == chosen
 
 
 def test_unpinning_does_not_undo_an_operators_taskset(run_for_a_second):
     run_for_a_second(cpu_s=1.0)
-    chosen = {min(ALL_CORES - cores_of(THIS_THREAD))}
+    chosen = {min(ALL_CORES - os.sched_getaffinity(THIS_THREAD))}
     affinity.sched_setaffinity(THIS_THREAD, chosen)
 
     for cpu_s in 0.1, 1.0, 0.1:
         run_for_a_second(cpu_s=cpu_s)
-        assert cores_of(THIS_THREAD) == chosen
+        assert os.sched_getaffinity(THIS_THREAD) == chosen
 
 
 def test_with_no_pinning_a_node_does_not_even_fork(start_process):
@@ -121,7 +116,7 @@ def test_with_no_pinning_a_node_does_not_even_fork(start_process):
 def test_a_failure_to_pin_is_ignored(run_for_a_second, monkeypatch):
     monkeypatch.setattr(affinity, "sched_setaffinity", Mock(side_effect=PermissionError))
     run_for_a_second(cpu_s=1.0)
-    assert cores_of(THIS_THREAD) == ALL_CORES
+    assert os.sched_getaffinity(THIS_THREAD) == ALL_CORES
 
 
 def can_be_pinned_after(statement, *, has_gil=True):

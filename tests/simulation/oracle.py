@@ -34,7 +34,7 @@ class Id(NamedTuple):
     writer: str
 
     @classmethod
-    def parse(cls, uuid: str) -> "Id":
+    def parse(cls, uuid: str) -> Id:
         """Parse a UUID from a response. A schedule's sequence numbers fit in its last group."""
         writer, _variant, seq = uuid.rsplit("-", 2)
         return cls(int(seq, 16), writer)

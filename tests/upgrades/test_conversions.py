@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
 import pytest
@@ -90,7 +90,7 @@ def read_export(text):
 
 def label(timestamp, width_s):
     """Return the start of the window that contains a Unix time, as an export in UTC spells it."""
-    start = datetime.fromtimestamp(timestamp // width_s * width_s, timezone.utc)
+    start = datetime.fromtimestamp(timestamp // width_s * width_s, UTC)
     return start.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -179,7 +179,7 @@ def test_a_file_of_format_7_keeps_every_count_member_and_key(
     program = unpack(version, tmp_path)
     first, second = start_old_cluster(program, *OPTIONS_OF_VERSION_4)
     plain_counts = count_plainly(first, second)
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     for days_ago in (0, 1, 700):
         at = int((now - timedelta(days=days_ago)).timestamp())
         post(first, "increment", "views@1d", amount=days_ago + 1, at=at)

@@ -126,7 +126,7 @@ class AsyncCounters:
         await self._dispatcher.get().wait_for_writes()
         self.blocking.close()
 
-    async def __aenter__(self) -> "AsyncCounters":
+    async def __aenter__(self) -> AsyncCounters:
         return self
 
     async def __aexit__(self, *_: object) -> None:

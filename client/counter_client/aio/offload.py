@@ -33,7 +33,7 @@ from collections.abc import (
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial, update_wrapper
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Protocol
 from uuid import UUID
 
 from ..arguments import to_float
@@ -50,9 +50,7 @@ THREADS_PER_POOL = 8
 MIN_WAIT_S = 2.0  # With a short deadline, a brief pause would otherwise expire a whole burst.
 MAX_WAIT_S = 60.0  # How long a call may wait for a thread even though the nodes are responding.
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Method = Callable[Concatenate[Any, P], T]  # Takes `self` and the parameters P, and returns T.
+type Method[**P, T] = Callable[Concatenate[Any, P], T]  # Takes `self` and P, and returns T.
 Options = Mapping[str, Any]  # The keyword arguments of a call.
 
 
@@ -83,10 +81,10 @@ class AsyncClient(Protocol):
     """What `AsyncCounters` and `AsyncMeter` have in common."""
 
     blocking: object
-    _dispatcher: "ProcessLocal[Dispatcher]"
+    _dispatcher: ProcessLocal[Dispatcher]
 
 
-def async_read(
+def async_read[**P, T](
     method: Method[P, T], workload: Workload = Workload.PLAIN
 ) -> Method[P, Coroutine[Any, Any, T]]:
     """Return an async version of a method. Cancelling a call removes it from the queue."""
@@ -98,7 +96,7 @@ def async_read(
     return copy_metadata(method, read)
 
 
-def async_write(
+def async_write[**P, T](
     method: Method[P, T], workload: Workload = Workload.PLAIN
 ) -> Method[P, Coroutine[Any, Any, T]]:
     """Return an async version of a method. A call goes on even if its caller is cancelled."""
@@ -120,7 +118,7 @@ def async_write(
     return copy_metadata(method, write)
 
 
-def async_iterator(
+def async_iterator[**P, T](
     method: Method[P, Iterable[T]], batch_size: int = PAGE_SIZE
 ) -> Method[P, AsyncIterator[T]]:
     """Return an async generator for a report. A thread fetches `batch_size` items at a time."""
@@ -145,7 +143,7 @@ def async_iterator(
     return copy_metadata(method, iterate)
 
 
-def copy_metadata(method: Callable[..., object], wrapper: Callable[P, T]) -> Callable[P, T]:
+def copy_metadata[**P, T](method: Callable[..., object], wrapper: Callable[P, T]) -> Callable[P, T]:
     """Give `wrapper` the name, docstring and signature of the blocking `method`.
 
     `functools.wraps` would also set `__wrapped__`. In recent Pythons, unittest.mock follows that
@@ -221,7 +219,9 @@ class Dispatcher:
         self._pools = {workload: Pool(workload.name.lower()) for workload in Workload}
         self._unfinished_writes: set[Future[Any]] = set()  # Each use is one atomic operation.
 
-    def submit(self, function: Callable[[], T], options: Options, default: Workload) -> Future[T]:
+    def submit[T](
+        self, function: Callable[[], T], options: Options, default: Workload
+    ) -> Future[T]:
         """Queue a function in the pool that choose_workload() selects."""
         deadline = options.get("deadline")
         deadline = self._counters.deadline if deadline is None else to_float("deadline", deadline)
@@ -229,7 +229,7 @@ class Dispatcher:
         self._pools[choose_workload(options, default)].submit(call)
         return call.future
 
-    def submit_write(
+    def submit_write[T](
         self, function: Callable[[], T], options: Options, default: Workload
     ) -> Future[T]:
         """Like submit(), but make wait_for_writes() wait for the function."""

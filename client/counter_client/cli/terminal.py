@@ -99,7 +99,7 @@ class ProgressLine:
         self._lock = threading.Lock()  # guards the terminal's last line, and `_is_drawn`
         self._is_drawn = False
 
-    def __enter__(self) -> "ProgressLine":
+    def __enter__(self) -> ProgressLine:
         self._thread.start()
         return self
 

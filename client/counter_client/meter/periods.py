@@ -14,7 +14,7 @@ nonzero count lies only partly inside, or if some of the windows have expired.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -22,7 +22,7 @@ from ..client import Counters
 from ..names import has_windows
 from ..values import Time
 
-NO_END = datetime.max.replace(tzinfo=timezone.utc)
+NO_END = datetime.max.replace(tzinfo=UTC)
 
 
 class Span(NamedTuple):

@@ -120,14 +120,17 @@ def parse_counts(fields: Fields) -> dict[str, int]:
 
 def parse_windows(fields: Fields) -> list[tuple[datetime, int]]:
     """Return (start, count) for each window in a response."""
-    return [(parse_time(start), parse_count(value, fields)) for start, value in fields["windows"]]
+    return [
+        (datetime.fromisoformat(start), parse_count(value, fields))
+        for start, value in fields["windows"]
+    ]
 
 
 def parse_csv(text: str) -> Iterator[Row]:
     """Yield the rows of a CSV export."""
     for record in csv.DictReader(io.StringIO(text)):
         name = unescape_formulas(record["name"])
-        start = parse_time(record["start"]) if record["start"] else None
+        start = datetime.fromisoformat(record["start"]) if record["start"] else None
         count = _make_count(int(record["count"]), may_be_estimate=record.get("exact") == "false")
         yield Row(name, start, count)
 
@@ -143,11 +146,6 @@ def parse_events(lines: Iterable[bytes]) -> Iterator[Count]:
         if event.get("joining"):
             return
         yield parse_count(event["count"], event)
-
-
-def parse_time(text: str) -> datetime:
-    """Parse an RFC 3339 timestamp."""
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))  # Python 3.10 rejects "Z".
 
 
 def _make_count(value: int, *, may_be_estimate: bool) -> Count:

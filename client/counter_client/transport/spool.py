@@ -9,7 +9,7 @@ from typing import IO
 # Each piece gets a file of its own, so a full disk affects only the pieces that do not fit. And as
 # the pieces are read back, their space becomes free for the output, which may be on the same disk.
 PIECE_BYTES = 8 * 1024 * 1024
-BUFFER_BYTES = 1024  # Since Python 3.14, each open file would otherwise take 128 KiB.
+BUFFER_BYTES = 1024  # Each open file would otherwise take 128 KiB.
 
 
 def spool(pieces: Iterable[bytes]) -> Iterator[bytes]:

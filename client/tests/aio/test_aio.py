@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections import UserDict
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
@@ -90,7 +90,7 @@ def test_results_and_errors_come_from_other_threads(shared_node, monkeypatch):
             assert await anext(values) == 1
             assert await counters.increment("aio/last") == await anext(values) == 2
 
-            meter, now = AsyncMeter(counters, "aio-use", durable=False), datetime.now(timezone.utc)
+            meter, now = AsyncMeter(counters, "aio-use", durable=False), datetime.now(UTC)
             await meter.record("event", "aio", 5, time=now)
             assert await meter.usage(at=now) == {("aio",): 5}
 

@@ -6,7 +6,7 @@ import re
 import secrets
 import shlex
 import socket
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
@@ -23,7 +23,7 @@ DELETE_ADVICE = "counter delete --strict"
 
 
 def day(age):
-    return str(datetime.now(timezone.utc).date() - timedelta(days=age))
+    return str(datetime.now(UTC).date() - timedelta(days=age))
 
 
 def add(counters, rows, **options):

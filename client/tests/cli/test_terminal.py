@@ -4,7 +4,7 @@ import os
 import re
 import subprocess
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
@@ -124,7 +124,7 @@ def test_no_color_is_obeyed(run, terminal, counters, monkeypatch):
 
 
 def test_history_begins_at_the_first_count_unless_it_has_a_period(show, counters):
-    day = datetime.now(timezone.utc).date() - timedelta(2)
+    day = datetime.now(UTC).date() - timedelta(2)
     counters.increment("begins@1d", 7, at=day)
     assert read_rows(show("history", "begins@1d"))[:2] == [["Day", "Count"], [str(day), "7"]]
     assert len(read_rows(show("history", "begins@1d", "--last", 9))) == 1 + 9
@@ -132,7 +132,7 @@ def test_history_begins_at_the_first_count_unless_it_has_a_period(show, counters
 
 def test_a_sum_labels_its_windows_by_their_width(show, counters):
     counters.increment("labels/a@1mo", 3)
-    month = f"{datetime.now(timezone.utc):%Y-%m}"
+    month = f"{datetime.now(UTC):%Y-%m}"
     assert read_rows(show("sum", "labels/", "--by-window")) == [["Month", "Count"], [month, "3"]]
 
 

@@ -8,14 +8,14 @@ import time
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from counter_client import Counters, Event, MayHaveCounted, Meter, NotSafeYet, Unreachable
 
 from tests.helpers import DEADLINE_S, Process, wait_until, write_private
 
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 TOKEN = "t" * 32
 EVENTS_PER_FAULT = 150
 
@@ -56,7 +56,7 @@ def consume(meter, events, seed):
                 meter.record(**vars(delivery[0]))
             else:
                 meter.record_many(delivery)
-        except (MayHaveCounted, NotSafeYet, Unreachable):
+        except MayHaveCounted, NotSafeYet, Unreachable:
             queue += delivery
 
 

@@ -179,16 +179,6 @@ def test_upstream_limits_suite(tmp_path):
     subprocess.run(command, check=True, cwd=tmp_path, env=os.environ | settings)
 
 
-def find_interpreters():
-    """Return the supported Python interpreters on this machine, by version."""
-    folders = [
-        Path("/usr/bin"),
-        Path("/usr/local/bin"),
-        *Path.home().glob(".pyenv/versions/*/bin"),
-    ]
-    return {path.name: path for folder in folders for path in sorted(folder.glob("python3.1[0-9]"))}
-
-
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory):
     """The client's wheel, built outside the working tree."""
@@ -214,9 +204,8 @@ with Counters(sys.argv[1]) as counters, counters.buffer() as buffer:
 """
 
 
-@pytest.mark.parametrize("version", find_interpreters())
-def test_wheel_works_in_a_fresh_environment(tmp_path, wheel, counter_node, version):
-    create = [find_interpreters()[version], "-m", "venv", "--without-pip", tmp_path]
+def test_wheel_works_in_a_fresh_environment(tmp_path, wheel, counter_node):
+    create = [sys.executable, "-m", "venv", "--without-pip", tmp_path]
     subprocess.run(create, check=True)
     python = tmp_path / "bin/python"
     subprocess.run([*PIP, "--python", python, "install", wheel], check=True)

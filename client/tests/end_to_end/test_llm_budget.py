@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -33,7 +33,7 @@ CLIENT = Path(__file__).parents[2]
 EXAMPLE = CLIENT.parent / "examples/llm_budget.py"
 TEAM_BUDGET = "budgets/acme/team@1mo"
 KEY_BUDGET = "budgets/acme/keys/alice@1d"
-MIDNIGHT = datetime(2027, 2, 1, tzinfo=timezone.utc).timestamp()
+MIDNIGHT = datetime(2027, 2, 1, tzinfo=UTC).timestamp()
 
 # Waits for a line of input, makes ten simultaneous calls of 100 each, and prints how many fit.
 CALL_AT_ONCE = """

@@ -3,7 +3,7 @@
 import os
 import runpy
 import signal
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,7 +16,7 @@ from tests.helpers import Process, run_node, run_program, wait_until, write_priv
 from tests.test_docs import find_blocks, read
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 TOKEN = "t" * 32
 OTHER_TOKEN = "o" * 32
 MAX_COUNTERS = 20

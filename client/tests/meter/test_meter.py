@@ -3,7 +3,7 @@
 import contextlib
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from unittest.mock import DEFAULT, Mock, create_autospec
 
@@ -22,7 +22,7 @@ from counter_client.testing import run_node
 
 from tests.helpers import write_private
 
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 LAST_MONTH = NOW.replace(day=1) - timedelta(days=15)
 TOKEN = "t" * 32
 AWKWARD_NAMES = ["a", "a/b", "a%2Fb", "claude@2024", "*", "..", "=1,\n2", "Zoë ?#", "\ud800"]
@@ -346,7 +346,7 @@ def test_spending_cannot_add_credit(meter):
 
 
 def test_a_slow_local_clock_does_not_move_an_event_into_the_future(counters, shift_clock):
-    happened_at = datetime.now(timezone.utc)
+    happened_at = datetime.now(UTC)
     shift_clock(-300)
     counters.now()  # The client learns that its clock is slow.
     assert Meter(counters, "calls").record("slow clock", "acme", 7, time=happened_at).total == 7

@@ -1,11 +1,11 @@
 """After a change of a meter's `period`, every read is right or raises."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from counter_client import Meter, Recorded
 
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 LAST_DAY = NOW.replace(day=1, hour=12) - timedelta(days=1)  # of last month
 FIRST_DAY = LAST_DAY.replace(day=1)
 LAST_MONTH = f"{LAST_DAY:%Y-%m}"

@@ -6,7 +6,7 @@ import json
 import pickle
 import sqlite3
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from counter_client import (
@@ -26,7 +26,7 @@ from scripted_node import DEAD_NODE, GENEROUS_TIMEOUTS, response
 
 pytestmark = pytest.mark.quick
 
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 
 
 @pytest.fixture

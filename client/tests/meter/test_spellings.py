@@ -2,7 +2,7 @@
 
 import json
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from urllib.parse import quote, quote_plus
 
 import pytest
@@ -11,7 +11,7 @@ from counter_client.meter.spellings import list_other_beginnings
 
 from tests.helpers import PROGRAM, run_program
 
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 READS_OF_ONE_CUSTOMER = {
     "usage": lambda meter, customer: meter.usage(customer, at=NOW),
     "balance": lambda meter, customer: meter.balance(customer),

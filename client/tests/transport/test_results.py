@@ -1,13 +1,13 @@
 """The results of periods, reports and corrections, against a real node."""
 
-from datetime import datetime, time, timedelta, timezone
+from datetime import UTC, datetime, time, timedelta
 
 import pytest
 from counter_client import Refused, Sum, Unreachable
 
 from tests.helpers import run_node
 
-NOON = datetime(2026, 12, 15, 12, tzinfo=timezone.utc)
+NOON = datetime(2026, 12, 15, 12, tzinfo=UTC)
 
 
 def day(days_ago):
@@ -15,13 +15,13 @@ def day(days_ago):
 
 
 def midnight(days_ago):
-    return datetime.combine(day(days_ago), time(), timezone.utc)
+    return datetime.combine(day(days_ago), time(), UTC)
 
 
 @pytest.fixture(autouse=True)
 def noon(shift_clock):
     """Start the clock at NOON, also for the nodes, which run in this process."""
-    shift_clock(NOON.timestamp() - datetime.now(timezone.utc).timestamp())
+    shift_clock(NOON.timestamp() - datetime.now(UTC).timestamp())
 
 
 @pytest.fixture

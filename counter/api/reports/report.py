@@ -13,7 +13,6 @@ from counter.api.reports.criteria import Criteria, parse_criteria
 from counter.api.router import Request
 from counter.errors import Invalid
 from counter.node.node import Node
-from counter.store.snapshots import Item
 from counter.store.state import YIELD_S
 from counter.store.store import Store
 
@@ -44,7 +43,7 @@ class Report:
     def store(self) -> Store:
         return self.node.store
 
-    def pace(self, items: Iterable[Item]) -> Iterator[Item]:
+    def pace[Item](self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items of a long loop, with pauses for writes. Do not hold the store's lock."""
         return self.store.snapshots.pace(items)
 

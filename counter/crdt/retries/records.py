@@ -111,16 +111,16 @@ class Record(NamedTuple):
     def skipped_ranks(self) -> set[int]:
         return set(map(int, self.skipped.split()))
 
-    def overlaps(self, other: "Record") -> bool:
+    def overlaps(self, other: Record) -> bool:
         """Return whether each record was created before the other expired."""
         return self.created_at < other.expires_at and other.created_at < self.expires_at
 
-    def conflicts_with(self, other: "Record") -> bool:
+    def conflicts_with(self, other: Record) -> bool:
         """Return whether a different request had the same key while this record was in force."""
         has_same_key = self.key_hash == other.key_hash
         return has_same_key and self.request_hash != other.request_hash and self.overlaps(other)
 
-    def increments_repeated_by(self, other: "Record") -> list[Increment]:
+    def increments_repeated_by(self, other: Record) -> list[Increment]:
         """Return this record's increments that `other`, a record with the same key, also made.
 
         The result is empty if the requests differ, or if one key expired before the other was used.

@@ -148,8 +148,6 @@ async function main() {
 main();
 """
 
-TYPESCRIPT = "typescript@5.9.3"
-
 EXPECTED_OUTPUT = [
     "3",  # the page's count
     str(2**40),  # the bytes, which count once although they were sent twice
@@ -183,7 +181,8 @@ def test_openapi_typescript(node, project):
     Path("package.json").write_text('{"type": "module"}')
     program = OPENAPI_TYPESCRIPT_PROGRAM.replace("URL", node.url)
     Path("main.ts").write_text(program, encoding="utf-8")
-    run_program("npm", "install", "openapi-typescript@7", "openapi-fetch@0.17", TYPESCRIPT)
+    # openapi-typescript accepts no later TypeScript.
+    run_program("npm", "install", "openapi-typescript@7", "openapi-fetch@0.17", "typescript@5.9.3")
     run_program("npx", "openapi-typescript", "openapi.json", "--output", "generated.d.ts")
     run_program("npx", "tsc", "--strict", "--module", "nodenext", "main.ts")
     assert run_program("node", "main.js").split() == EXPECTED_OUTPUT
@@ -210,7 +209,7 @@ def test_openapi_generator_for_typescript(node, project):
     run_openapi_generator("typescript-fetch", f"{node.url}/openapi.json", output="generated")
     Path("package.json").write_text("{}")
     Path("main.ts").write_text(OPENAPI_GENERATOR_TYPESCRIPT_PROGRAM, encoding="utf-8")
-    run_program("npm", "install", TYPESCRIPT)
+    run_program("npm", "install", "typescript@7.1.2")
     run_program("npx", "tsc", "--strict", "--module", "nodenext", "main.ts")
     assert run_program("node", "main.js").split() == EXPECTED_OUTPUT
 

@@ -17,7 +17,7 @@ NULS = bytes(MAX_LINE_BYTES)
 COMPRESSED = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"PK\x03\x04")
 
 
-def read_logs(paths: Sequence[str]) -> Generator[str | None, None, None]:
+def read_logs(paths: Sequence[str]) -> Generator[str | None]:
     """Yield the lines of several logs, or stop if a log is damaged or overlaps another.
 
     The path "-" is standard input. A line of more than MAX_LINE_BYTES is yielded as None.

@@ -10,7 +10,7 @@ import contextlib
 import ipaddress
 import json
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -143,7 +143,7 @@ def parse_caddy_line(line: str) -> LogEntry:
         address = request.get("client_ip") or request.get("remote_ip", "")
         purposes = [value for name in PURPOSE_HEADERS for value in headers.get(name, [])]
         parsed = LogEntry(
-            time=datetime.fromtimestamp(entry["ts"], timezone.utc),
+            time=datetime.fromtimestamp(entry["ts"], UTC),
             host=request.get("host"),
             addresses=[*find_forwarded(headers.get("X-Forwarded-For", [])), address],
             method=request["method"],

@@ -10,7 +10,7 @@ import contextlib
 import ipaddress
 import re
 from collections import Counter, defaultdict
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 
 import click
 
@@ -96,8 +96,8 @@ class LogTally:
         self._site = site
         self._retained_days = retained_days
         self._reloads = ReloadDetector()
-        self._first_time = datetime.max.replace(tzinfo=timezone.utc)
-        self._last_time = datetime.min.replace(tzinfo=timezone.utc)
+        self._first_time = datetime.max.replace(tzinfo=UTC)
+        self._last_time = datetime.min.replace(tzinfo=UTC)
 
         # The remaining attributes are statistics for report().
         self._skipped: Counter[str] = Counter()

@@ -22,7 +22,7 @@ import signal
 import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn
 
 import click
 
@@ -34,8 +34,6 @@ from .barriers import wait_until_safe
 from .client import BulkClient
 
 RUN_AGAIN = "run the same command again"
-
-Batch = TypeVar("Batch", bound=Sequence[object])
 
 
 class Phase(enum.Enum):
@@ -71,11 +69,15 @@ class Runner:
         self._phase = Phase.CHECK
         self._items_written = 0
 
-    def check(self, batches: Sequence[Batch], check_batch: Callable[[Batch], object]) -> None:
+    def check[Batch: Sequence[object]](
+        self, batches: Sequence[Batch], check_batch: Callable[[Batch], object]
+    ) -> None:
         """Call `check_batch` with each batch. It must change no count."""
         self._for_each(batches, check_batch, "Checking")
 
-    def write(self, batches: Sequence[Batch], write_batch: Callable[[Batch], object]) -> None:
+    def write[Batch: Sequence[object]](
+        self, batches: Sequence[Batch], write_batch: Callable[[Batch], object]
+    ) -> None:
         """Call `write_batch` with each batch."""
         self._phase = Phase.WRITE
         self._for_each(batches, write_batch, self._wording.doing)
@@ -96,7 +98,7 @@ class Runner:
                 raise
             warn(f"cannot check the writes without a token; if a node has crashed, {self.remedy}")
 
-    def _for_each(
+    def _for_each[Batch: Sequence[object]](
         self, batches: Sequence[Batch], handle: Callable[[Batch], object], activity: str
     ) -> None:
         total, done = sum(map(len, batches)), 0

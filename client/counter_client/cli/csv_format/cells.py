@@ -8,13 +8,12 @@ valid is left to the nodes, so any text that is not recognized here is passed on
 """
 
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from functools import lru_cache
 from typing import NamedTuple
 
 from ...names import unescape_formulas
-from ...transport.results import parse_time
 from ..output import excerpt
 from ..windows import respell_window
 
@@ -107,7 +106,7 @@ def parse_start(cell: str) -> Start:
     if parts := YEAR_FIRST.fullmatch(text):
         return respell_time(parts)
     if unix_time := UNIX_TIME.fullmatch(text):
-        return Start(to_utc(datetime.fromtimestamp(int(unix_time["seconds"]), timezone.utc)))
+        return Start(to_utc(datetime.fromtimestamp(int(unix_time["seconds"]), UTC)))
     if YEAR_LAST.match(text):
         raise ValueError(
             f"the date {quote_cell(text)} may have the day or the month first;"
@@ -138,8 +137,10 @@ def respell_time(parts: re.Match[str]) -> Start:
     else:
         sign = "-" if "-" in zone else "+"
         try:
-            instant = to_utc(parse_time(f"{date}T{clock}{sign}{offset_hours}:{offset_minutes}"))
-        except (ValueError, OverflowError):  # A node rejects a time like 25:00.
+            instant = to_utc(
+                datetime.fromisoformat(f"{date}T{clock}{sign}{offset_hours}:{offset_minutes}")
+            )
+        except ValueError, OverflowError:  # A node rejects a time like 25:00.
             return Start(parts.string)
 
     if is_midnight or (hour == "01" and SKIPPED_MIDNIGHT.fullmatch(parts.string)):
@@ -148,4 +149,4 @@ def respell_time(parts: re.Match[str]) -> Start:
 
 
 def to_utc(time: datetime) -> str:
-    return time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+    return time.astimezone(UTC).isoformat().replace("+00:00", "Z")
