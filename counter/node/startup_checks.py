@@ -17,9 +17,9 @@ from counter.model.windows import is_machine_zone
 from counter.process import preflight
 from counter.process.addresses import is_loopback
 
-# Earlier versions ignore the timeout and the Retry for a streamed body. One lost sync would then
-# occupy its worker for good, and stop all pushes to that peer.
-MIN_REQUESTS_VERSION = (2, 29)
+# pip cannot enforce this for a node that runs from a checkout. Before 2.29, requests ignores the
+# timeout and the Retry for a streamed body, so one lost sync would stop all pushes to that peer.
+MIN_REQUESTS_VERSION = (2, 34)
 MIN_SQLITE_VERSION = (3, 27)  # Backups need VACUUM INTO.
 
 # The usual slips that lose, miscount or expose counts, each with the variable that was meant. Other
@@ -97,7 +97,7 @@ def _check_requests() -> None:
     version = tuple(map(int, re.findall("[0-9]+", requests.__version__)))
     if version < MIN_REQUESTS_VERSION:
         raise ConfigError(
-            f"requests {requests.__version__} can stall replication, so a node needs a later one;"
+            f"requests {requests.__version__} is too old, since a node needs 2.34 or later;"
             f" run: {preflight.suggest_install_command()}"
         )
 

@@ -23,7 +23,7 @@ def suggest_install_command() -> str:
     is_system_python = sys.prefix == sys.base_prefix
     if is_system_python and sys.platform != "win32":
         # Many systems do not let pip install packages outside a virtual environment (PEP 668).
-        return "python3 -m venv .venv && . .venv/bin/activate && pip install requests"
+        return f"{sys.executable} -m venv .venv && . .venv/bin/activate && pip install requests"
     if not _is_installed("pip"):
         # uv creates virtual environments without pip.
         return "uv pip install --upgrade requests"

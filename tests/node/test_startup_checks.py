@@ -62,11 +62,11 @@ def test_other_commands_take_the_options_that_a_node_refuses(node):
 
 
 @pytest.mark.parametrize(
-    "version, is_refused", [("2.9.1", True), ("2.28.2", True), ("2.29.0", False)]
+    "version, is_refused", [("2.9.1", True), ("2.33.1", True), ("2.34.0", False)]
 )
-def test_requests_before_2_29_is_refused(start, monkeypatch, version, is_refused):
+def test_requests_before_2_34_is_refused(start, monkeypatch, version, is_refused):
     monkeypatch.setattr("requests.__version__", version)
-    assert ("needs a later one; run: " in (start("") or "")) == is_refused
+    assert ("needs 2.34 or later; run: " in (start("") or "")) == is_refused
 
 
 def test_sqlite_before_3_27_is_refused_only_for_a_data_file(start, monkeypatch):

@@ -146,8 +146,8 @@ def async_iterator[**P, T](
 def copy_metadata[**P, T](method: Callable[..., object], wrapper: Callable[P, T]) -> Callable[P, T]:
     """Give `wrapper` the name, docstring and signature of the blocking `method`.
 
-    `functools.wraps` would also set `__wrapped__`. In recent Pythons, unittest.mock follows that
-    attribute to the blocking method, and then creates a mock that cannot be awaited.
+    `functools.wraps` would also set `__wrapped__`. unittest.mock follows that attribute to the
+    blocking method, and then creates a mock that cannot be awaited.
     """
     update_wrapper(wrapper, method)
     del wrapper.__dict__["__wrapped__"]

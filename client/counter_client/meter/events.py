@@ -166,7 +166,7 @@ def require_aware_time(time: datetime) -> None:
     """Raise TypeError or ValueError unless `time` is a datetime with a time zone."""
     require_type("time", time, datetime)
     if time.utcoffset() is None:
-        raise ValueError("`time` needs a time zone, as in datetime.now(timezone.utc)")
+        raise ValueError("`time` needs a time zone, as in datetime.now(UTC)")
 
 
 def summarize_refusals(
