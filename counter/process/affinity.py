@@ -24,9 +24,6 @@ import time
 from pathlib import Path
 from typing import NoReturn
 
-if sys.platform == "linux":
-    from os import sched_getaffinity, sched_setaffinity
-
 log = logging.getLogger("counter.system")
 
 PINNING_INTERVAL_S = 0.25
@@ -62,7 +59,7 @@ def can_be_pinned() -> bool:
 def _try_pinning_and_exit() -> NoReturn:
     exit_code = 1
     try:
-        sched_setaffinity(0, sched_getaffinity(0))
+        os.sched_setaffinity(0, os.sched_getaffinity(0))
         exit_code = 0
     finally:
         os._exit(exit_code)  # Whatever happens, the child must not go on to run a second node.
@@ -97,7 +94,7 @@ class CorePinner:
     def _pin(self) -> None:
         self._core = _current_core()
         # The operator may have started the node on only some cores, for example with taskset.
-        self._cores_before_pinning = sched_getaffinity(0)
+        self._cores_before_pinning = os.sched_getaffinity(0)
         _move_threads(self._cores_before_pinning, to={self._core})
 
 
@@ -117,5 +114,5 @@ def _move_threads(cores: set[int], *, to: set[int]) -> None:
     for _ in range(2):
         for thread_id in os.listdir("/proc/self/task"):
             with contextlib.suppress(OSError):  # The thread may have ended.
-                if sched_getaffinity(int(thread_id)) == cores:
-                    sched_setaffinity(int(thread_id), to)
+                if os.sched_getaffinity(int(thread_id)) == cores:
+                    os.sched_setaffinity(int(thread_id), to)

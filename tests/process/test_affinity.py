@@ -37,7 +37,7 @@ def run_for_a_second(monkeypatch):
     monkeypatch.undo()
     for thread_id in os.listdir("/proc/self/task"):
         with contextlib.suppress(OSError):  # The thread may have ended.
-            affinity.sched_setaffinity(int(thread_id), ALL_CORES)
+            os.sched_setaffinity(int(thread_id), ALL_CORES)
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_a_node_that_has_to_share_its_core_is_released(run_for_a_second, start_t
 
 def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second):
     chosen = {max(ALL_CORES)}
-    affinity.sched_setaffinity(THIS_THREAD, chosen)
+    os.sched_setaffinity(THIS_THREAD, chosen)
 
     run_for_a_second(cpu_s=1.0)
     assert os.sched_getaffinity(THIS_THREAD) == chosen
@@ -99,7 +99,7 @@ def test_a_node_keeps_to_the_cores_that_the_operator_has_chosen(run_for_a_second
 def test_unpinning_does_not_undo_an_operators_taskset(run_for_a_second):
     run_for_a_second(cpu_s=1.0)
     chosen = {min(ALL_CORES - os.sched_getaffinity(THIS_THREAD))}
-    affinity.sched_setaffinity(THIS_THREAD, chosen)
+    os.sched_setaffinity(THIS_THREAD, chosen)
 
     for cpu_s in 0.1, 1.0, 0.1:
         run_for_a_second(cpu_s=cpu_s)
@@ -114,7 +114,7 @@ def test_with_no_pinning_a_node_does_not_even_fork(start_process):
 
 
 def test_a_failure_to_pin_is_ignored(run_for_a_second, monkeypatch):
-    monkeypatch.setattr(affinity, "sched_setaffinity", Mock(side_effect=PermissionError))
+    monkeypatch.setattr(os, "sched_setaffinity", Mock(side_effect=PermissionError))
     run_for_a_second(cpu_s=1.0)
     assert os.sched_getaffinity(THIS_THREAD) == ALL_CORES
 
@@ -143,4 +143,4 @@ def test_only_a_python_with_a_gil_is_pinned(has_gil):
     ids=["refuses", "kills"],
 )
 def test_a_node_survives_a_sandbox_that_forbids_pinning(sandbox):
-    assert can_be_pinned_after(f"affinity.sched_setaffinity = {sandbox}") == "False"
+    assert can_be_pinned_after(f"os.sched_setaffinity = {sandbox}") == "False"
