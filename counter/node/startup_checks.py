@@ -17,8 +17,8 @@ from counter.model.windows import is_machine_zone
 from counter.process import preflight
 from counter.process.addresses import is_loopback
 
-# pip cannot enforce this for a node that runs from a checkout. Before 2.29, requests ignores the
-# timeout and the Retry for a streamed body, so one lost sync would stop all pushes to that peer.
+# This repeats setup.cfg, which pip does not read if a node runs from a checkout. An old version can
+# do harm: before 2.29, a streamed body has no timeout, so one lost sync stops all pushes to a peer.
 MIN_REQUESTS_VERSION = (2, 34)
 MIN_SQLITE_VERSION = (3, 27)  # Backups need VACUUM INTO.
 

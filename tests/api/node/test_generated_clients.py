@@ -181,7 +181,7 @@ def test_openapi_typescript(node, project):
     Path("package.json").write_text('{"type": "module"}')
     program = OPENAPI_TYPESCRIPT_PROGRAM.replace("URL", node.url)
     Path("main.ts").write_text(program, encoding="utf-8")
-    # openapi-typescript accepts no later TypeScript.
+    # openapi-typescript requires TypeScript 5.
     run_program("npm", "install", "openapi-typescript@7", "openapi-fetch@0.17", "typescript@5.9.3")
     run_program("npx", "openapi-typescript", "openapi.json", "--output", "generated.d.ts")
     run_program("npx", "tsc", "--strict", "--module", "nodenext", "main.ts")
