@@ -8,8 +8,8 @@ import socket
 import subprocess
 import sys
 
+from tests.docs.test_docs import ROOT, UUID, find_commands
 from tests.helpers import PROGRAM
-from tests.test_docs import ROOT, UUID, find_commands
 
 DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083"]
 FIRST_NODE = "http://127.0.0.1:8080"

@@ -12,8 +12,8 @@ from counter_client import Meter, Refused
 from counter_client.meter import is_invalid_event
 from scripted_node import response
 
+from tests.docs.test_docs import find_blocks, read
 from tests.helpers import Process, run_node, run_program, wait_until, write_private
-from tests.test_docs import find_blocks, read
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 NOW = datetime.now(UTC)

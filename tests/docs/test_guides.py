@@ -15,6 +15,7 @@ import time
 import pytest
 
 from tests.deployments.shell import read_section
+from tests.docs.test_docs import GUIDES, ROOT, find_blocks, find_commands, read
 from tests.guides import (
     CODE_BLOCK,
     DOCUMENTED_PORTS,
@@ -27,7 +28,6 @@ from tests.guides import (
     use_ports,
 )
 from tests.helpers import require_program, write_private
-from tests.test_docs import GUIDES, ROOT, find_blocks, find_commands, read
 
 pytestmark = pytest.mark.heavy
 

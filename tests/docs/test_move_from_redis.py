@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from tests.docs.test_docs import ROOT, find_blocks, read
 from tests.guides import (
     FIRST_NODE,
     find_free_ports,
@@ -25,7 +26,6 @@ from tests.guides import (
     use_ports,
 )
 from tests.helpers import require_program, wait_until
-from tests.test_docs import ROOT, find_blocks, read
 
 redis = pytest.importorskip("redis")
 pytestmark = pytest.mark.heavy

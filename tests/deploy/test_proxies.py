@@ -19,6 +19,7 @@ import pytest
 from counter_client import Counters, Refused
 
 from counter.crdt.table import WriteId
+from tests.docs.test_docs import find_blocks, read
 from tests.helpers import (
     DEADLINE_S,
     PROGRAM,
@@ -29,8 +30,7 @@ from tests.helpers import (
     wait_until,
     write_private,
 )
-from tests.test_docs import find_blocks, read
-from tests.test_public_page import serve_site
+from tests.page_views.test_public_page import serve_site
 
 pytestmark = pytest.mark.heavy
 

@@ -21,7 +21,7 @@ from counter_server import ROUTES
 from tests.deployments.shell import read_patch_without_tokens
 from tests.helpers import PROGRAM, run_program
 
-PROJECT = Path(__file__).parents[1]
+PROJECT = Path(__file__).parents[2]
 DEPLOY = PROJECT / "deploy"
 OVERLAYS = ["base", "tls"]
 COMPOSE_FILES = ["compose.yaml", "compose.tls.yaml"]
