@@ -196,3 +196,13 @@ def test_ago_leaves_out_the_latest_windows(counters):
     assert dict(counters.counts("complete/", **period)) == {"complete/a@1d": 110}
     with pytest.raises(Refused, match="`ago` requires a number"):
         counters.windows("complete/a@1d", ago=1)
+
+
+@pytest.mark.parametrize("search", ["Pricing", "", None])
+@pytest.mark.parametrize("report", ["top", "counts", "sum", "rows", "export", "export_in_pieces"])
+def test_every_report_sends_its_search(scripted_node, connect, report, search):
+    """An empty search usually comes from an unset variable. Dropping it would select everything."""
+    node = scripted_node(response(400))
+    with pytest.raises(Refused):
+        list(getattr(connect(node), report)("views/", search=search))
+    assert node.requests[0].query.get("search") == search
