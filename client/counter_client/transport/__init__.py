@@ -6,7 +6,8 @@ node.py       Makes one attempt at one node, and tracks the node's health.
 results.py    Turns the response into a return value or an exception.
 messages.py   Requests and responses.
 clock.py      Estimates the cluster's time.
-settings.py   Server URLs, the API token and TLS certificates.
+settings.py   Server URLs and credentials.
+tls.py        Loads the TLS certificates, and again once they have changed.
 discovery.py  Checks that the listed nodes form one cluster.
 spool.py      Holds a large download until it is complete.
 """
