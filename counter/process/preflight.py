@@ -13,7 +13,10 @@ def check() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
     if sys.version_info < MIN_PYTHON_VERSION:
-        sys.exit(f"Python 3.15 or later is required, but {sys.executable} is older")
+        sys.exit(
+            f"Python 3.15 or later is required, but {sys.executable} is older; install it and"
+            " recreate any virtual environment, or let uv download it: uv run counter_server.py"
+        )
     if not _is_installed("requests"):
         sys.exit(f"requests is not installed; run: {suggest_install_command()}")
 

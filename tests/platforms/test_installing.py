@@ -1,6 +1,7 @@
 """A node starts however people run Python."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -29,6 +30,19 @@ def test_uv_runs_the_script(checkout):
     assert f"counter_server.py {__version__}" in run_program(
         "uv", "run", "counter_server.py", "--version"
     )
+
+
+@pytest.mark.parametrize("task", ["counter_server.py", "pytest"])
+def test_readme_commands_replace_the_interpreter_of_an_earlier_try(checkout, task):
+    """A plain `python3 -m venv` keeps the interpreter that it finds in the folder."""
+    old_python = Path(".venv/bin/python")
+    old_python.parent.mkdir(parents=True)
+    old_python.symlink_to(shutil.which("false"))
+
+    readme = Path("README.md").read_text()
+    (creation,) = re.findall(rf"^(python3 -m venv .*?) && .*{task}", readme, re.MULTILINE)
+    run_program(*creation.split(), "--without-pip")
+    assert run_program(".venv/bin/python", "--version") == run_program(sys.executable, "--version")
 
 
 def read_advice(*command):
