@@ -15,7 +15,7 @@ FROM python:3.15.1-slim-trixie
 
 COPY . /src
 # tzdata is for --time-zone.
-RUN pip install --no-cache-dir --root-user-action=ignore /src /src/client tzdata && rm -rf /src
+RUN pip install --no-cache-dir --root-user-action=ignore /src '/src/client[cli]' tzdata && rm -rf /src
 
 # Run unprivileged. /data is group-writable so that any --user in this group can use a new volume.
 RUN install -d -m 0770 -g 65532 /data
