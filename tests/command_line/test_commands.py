@@ -48,3 +48,9 @@ def test_a_node_warns_of_a_variable_that_does_not_protect_it(
 ):
     monkeypatch.setenv(variable, "9f86d0")
     assert variable in read_startup_log()
+
+
+def test_check_skips_the_checks_that_matter_only_for_serving(node, monkeypatch):
+    monkeypatch.setenv("COUNTER_PEERS", UNREACHABLE)
+    monkeypatch.setenv("COUNTER_TOKEN_FILE", "the-token-of-a-client")
+    assert check([f"--port={node.server.server_port}", "--heartbeat-interval=6"]) == 0

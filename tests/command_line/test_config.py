@@ -141,7 +141,6 @@ INVALID_OPTIONS = """
 --time-zone ../../etc/passwd  such as Europe/Berlin
 --heartbeat-interval nan      expected seconds
 --heartbeat-interval 0        expected seconds from 0.001
---heartbeat-interval 6        --peer-timeout must be at least twice
 --retry-workers 0             expected an integer from 1
 --log-level loud              expected debug, info, warning or error
 --log-format xml              expected text or json
@@ -160,12 +159,6 @@ def test_invalid_option_exits_with_one_line_and_status_2(capsys, row):
     (line,) = capsys.readouterr().err.splitlines()
     assert option in line
     assert message in line
-
-
-def test_tokens_in_a_cluster_need_a_secret(capsys):
-    with pytest.raises(SystemExit, match="2"):
-        parse_arguments(["--token-file=tokens", "--peers=a:1"])
-    assert "needs --secret-file" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -281,3 +281,20 @@ def test_a_mistyped_variable_stops_no_backup(running, run, monkeypatch):
     result = run("backup new.db --data a.db")
     assert result.status == 0
     assert "did you mean COUNTER_TIME_ZONE?" in result.stderr
+
+
+@pytest.mark.parametrize(
+    "command", ["backup new.db", "restore --check backup.db", "export backup.db"]
+)
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--peers box1:8080 --token-file token",
+        "--peers https://box1:8080",
+        "--tls-ca ca.crt",
+        "--heartbeat-interval 6",
+        "--confirm-keep @1d=7",
+    ],
+)
+def test_commands_skip_the_checks_that_matter_only_for_serving(run, running, command, options):
+    assert run(f"{command} --data a.db {options}").status == 0
