@@ -40,7 +40,14 @@ UNAVAILABLE_PROBLEMS = (
 CLOCK_PROBLEMS = (Problem.KEY_TOO_OLD, Problem.TIME_IN_FUTURE)
 
 # The members of a problem document that the client reads, and the types that each may have.
-PROBLEM_MEMBERS = {"type": (str,), "name": (str,), "count": (int,), "time": (int, float)}
+PROBLEM_MEMBERS = {
+    "type": (str,),
+    "short_detail": (str,),
+    "name": (str,),
+    "count": (int,),
+    "time": (int, float),
+    "within": (str,),
+}
 
 Fields = Mapping[str, Any]
 
@@ -101,6 +108,7 @@ def _refuse_event(request: Request, fields: Fields) -> CounterError:
     error.status = fields["status"]
     error.type = fields["type"]
     error.detail = fields["detail"]
+    error.short_detail = fields.get("short_detail", "")
     error.node_time = fields.get("time")
     return error
 
@@ -193,7 +201,9 @@ def check_response(request: Request, response: Response) -> None:
     error.status = response.status
     error.type = problem.get("type", "")
     error.detail = describe_problem(request, response)
+    error.short_detail = problem.get("short_detail", "")
     error.node_time = problem.get("time") if error.type in CLOCK_PROBLEMS else None
+    error.within = problem.get("within", "")
     error.retry_after = parse_retry_after(response)
     raise error
 
