@@ -95,6 +95,21 @@ def test_an_invalid_token_file_stays_hidden(tmp_path, monkeypatch):
     assert find_leaks(caught.value) == []
 
 
+@pytest.mark.parametrize("action", [response(401), CUT], ids=["refuses", "disconnects"])
+@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+@pytest.mark.parametrize("new_text", [f"{TOKEN}-new", f"write {TOKEN}-new"])
+def test_a_rotation_hides_both_tokens(
+    scripted_node, one_round, tmp_path, monkeypatch, new_text, call, action
+):
+    (tmp_path / "token").write_text(f"{TOKEN}-old")
+    monkeypatch.setenv("COUNTER_TOKEN_FILE", str(tmp_path / "token"))
+    client = AsyncCounters(str(scripted_node(response(401), action)))
+    (tmp_path / "token").write_text(new_text)
+    with pytest.raises(CounterError) as caught:
+        call(client)
+    assert find_leaks(caught.value) == []
+
+
 @pytest.mark.parametrize("scheme", ["counter", "async+counter"])
 @pytest.mark.parametrize("address, options", [("box 1", {}), ("box1", {"timeuot": 1})])
 def test_an_invalid_storage_hides_the_token(scheme, address, options):

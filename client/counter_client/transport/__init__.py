@@ -7,6 +7,7 @@ results.py    Turns the response into a return value or an exception.
 messages.py   Requests and responses.
 clock.py      Estimates the cluster's time.
 settings.py   Server URLs and credentials.
+tokens.py     Finds the API token, and follows its file through a rotation.
 tls.py        Loads the TLS certificates, and again once they have changed.
 discovery.py  Checks that the listed nodes form one cluster.
 spool.py      Holds a large download until it is complete.

@@ -25,7 +25,6 @@ class Transport:
     Attributes:
         failover: Has the nodes, and chooses among them.
         clock: The estimate of the cluster's time.
-        has_token: The requests carry an access token.
     """
 
     def __init__(
@@ -44,8 +43,13 @@ class Transport:
 
         self.failover = Failover(settings, timeout=self._timeout, fail_fast=fail_fast)
         self.clock = self.failover.clock
-        self.has_token = "Authorization" in settings.headers
+        self._token = settings.token
         self._has_checked_cluster = False
+
+    @property
+    def has_token(self) -> bool:
+        """Whether the requests carry an access token."""
+        return bool(self._token.text)
 
     def write(
         self,
