@@ -1,4 +1,4 @@
-"""The signals that stop a node or make it reload its files, on POSIX and on Windows."""
+"""The signals that stop a node or a subcommand, or reload a node's files, on POSIX and Windows."""
 
 import os
 import queue
@@ -33,10 +33,7 @@ class Signals:
 
         for number in STOP_SIGNALS + RELOAD_SIGNALS:
             signal.signal(number, self._receive)
-        if sys.platform != "win32":
-            # In a container the node may be PID 1, which discards signals that have no handler. So
-            # deploy/Dockerfile starts it with SIGTERM blocked, until the handler is installed.
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+        _unblock_stop_signals()
 
     def wait_for_stop(self, on_reload: Callable[[], None]) -> None:
         """Block until a stop signal arrives, and meanwhile call `on_reload` for each SIGHUP."""
@@ -61,3 +58,24 @@ class Signals:
             self._first_stop_at = now
         elif now - self._first_stop_at > DUPLICATE_SIGNAL_S:
             os._exit(SIGNAL_EXIT_BASE + number)
+
+
+def exit_on_signals(message: str) -> None:
+    """Make Ctrl-C, SIGTERM and SIGHUP print a message, and exit with status 1."""
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    # nohup sets SIGHUP to be ignored, so that the command survives a logout. Do not override that.
+    if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        numbers.append(signal.SIGHUP)
+    for number in numbers:  # sys.exit() unwinds the stack, which deletes any temporary file.
+        signal.signal(number, lambda *_: sys.exit(message))
+    _unblock_stop_signals()
+
+
+def _unblock_stop_signals() -> None:
+    """Let the stop signals through. Call this once they have a handler.
+
+    In a container, this process may be PID 1, which discards signals that have no handler. So
+    deploy/Dockerfile starts it with SIGTERM blocked, which keeps an early signal pending.
+    """
+    if sys.platform != "win32":
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)

@@ -1,9 +1,13 @@
 """The `check` command, and the warnings at the start of a node."""
 
+import signal
+import subprocess
+import sys
+
 import pytest
 
 from counter.commands import check, run
-from tests.helpers import UNREACHABLE
+from tests.helpers import DEADLINE_S, PROGRAM, UNREACHABLE
 
 
 def test_check_passes_for_a_node_that_is_alive_but_not_ready(start_node, capsys):
@@ -54,3 +58,27 @@ def test_check_skips_the_checks_that_matter_only_for_serving(node, monkeypatch):
     monkeypatch.setenv("COUNTER_PEERS", UNREACHABLE)
     monkeypatch.setenv("COUNTER_TOKEN_FILE", "the-token-of-a-client")
     assert check([f"--port={node.server.server_port}", "--heartbeat-interval=6"]) == 0
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot block a signal")
+@pytest.mark.parametrize(
+    "line",
+    ["check --port 1 --wait 600", "backup - --data a.db", "restore - --data a.db", "export -"],
+)
+def test_a_subcommand_obeys_a_sigterm_that_was_blocked_at_its_start(tmp_path, line):
+    """The image starts every command with SIGTERM blocked."""
+    command = [sys.executable, PROGRAM, *line.split()]
+    pipes = {"stdin": subprocess.PIPE, "stderr": subprocess.PIPE}
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    try:
+        process = subprocess.Popen(command, cwd=tmp_path, **pipes)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
+
+    try:
+        process.terminate()
+        _, errors = process.communicate(timeout=DEADLINE_S)
+    finally:
+        process.kill()
+    assert process.returncode == 1
+    assert errors.startswith(b"interrupted")
