@@ -34,6 +34,7 @@ from counter.model.names import normalize_prefix, suffix_of
 from counter.model.retention import Rule, windows_to_keep
 from counter.model.windows import MAX_TIME, Calendar
 from counter.node.keep_rules import RuleKeeper
+from counter.process import paths
 from counter.process.clock import Clock
 from counter.process.progress import Tracker, report_progress
 from counter.store.store import Store
@@ -130,7 +131,8 @@ def restore(config: Config, source: str) -> None:
         ConfigError: A node with these options would refuse the backup, or delete its windows.
     """
     path = _require_data(config)
-    _check_paths(source, path)
+    with explain_errors(path):
+        _check_paths(source, path)
     with explain_errors(path), locking.lock(path), report_progress(_say) as tracker:
         with _check_backup(config, source, path, tracker) as (copy, description):
             tracker.begin(f"replacing {path}")
@@ -155,8 +157,8 @@ def restore(config: Config, source: str) -> None:
 def check_restore(config: Config, source: str) -> None:
     """Do a dry run of restore(). It does not lock the data file, so the node may be running."""
     path = _require_data(config)
-    _check_paths(source, path)
     with explain_errors(path), report_progress(_say) as tracker:
+        _check_paths(source, path)
         with _check_backup(config, source, path, tracker) as (_, description):
             print(f"the backup can be restored, and has {description}")
 
@@ -172,8 +174,9 @@ def _check_paths(source: str, path: str) -> None:
 
     # A node leaves a lock file beside its data file, whereas a backup has none. If only the source
     # has one, the arguments are probably swapped, and the restore would replace the backup.
-    source_has_lock = sidecars.beside(source, "lock").exists()
-    if source_has_lock and os.path.exists(path) and not sidecars.beside(path, "lock").exists():
+    with explain_errors(source):
+        source_has_lock = paths.exists(sidecars.beside(source, "lock"))
+    if source_has_lock and paths.exists(path) and not paths.exists(sidecars.beside(path, "lock")):
         raise ConfigError(
             f"a node has used {source}, but none has used {path}, so the two look swapped;"
             f" if they are not, move {path} aside"

@@ -74,7 +74,7 @@ def _remove_if_abandoned(lock: Path) -> None:
     copy = lock.with_name(lock.name.removesuffix("-lock"))
     # List the files before testing the lock. A command that is just starting has a lock file that
     # it has not locked yet, so the opposite order could find the copy that it then creates.
-    files = set(lock.parent.glob(f"{copy.name}*")) - {lock}
+    files = {file for file in lock.parent.iterdir() if file.name.startswith(copy.name)} - {lock}
     if not _is_own(lock) or locking.is_locked(str(copy)):
         return
 
