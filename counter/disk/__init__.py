@@ -4,6 +4,7 @@ datafile.py         Keeps the file up to date while the node runs. Start here.
 database.py         The file's format, and the SQL that reads and writes it.
 diagnosis.py        Explains an error with the file, and tells damage from other causes.
 saved_options.py    Refuses a file that was written with another --cluster or --time-zone.
+location.py         Finds the file again after the node's working folder has been deleted.
 sidecars.py         Finds the other files that belong to the data file.
 locking.py          Stops a second node from using the file.
 saved_writer_id.py  The writer id that a standalone node saves for its next run.

@@ -1,0 +1,85 @@
+"""Keeps track of where the data file is, even after the node's working folder has been deleted.
+
+A deploy tool may link the data file into each release, start the node there with a relative --data,
+and later prune that release. The relative path then leads nowhere, so the node has to remember
+where it led. The real path is not enough, because a link on the way can still be repointed:
+
+    releases/1/data/counts.db    --data is data/counts.db, and releases/1/data links to /srv/data,
+    /srv/data/counts.db          which links to /disk1 today, but may link to /disk2 tomorrow.
+    /disk1/counts.db
+
+The next start will go through /srv/data, so after the prune, saves have to do that too. We
+therefore remember each link on the way, and continue from the first one that is left.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+MAX_LINKS = 40  # Linux gives up after as many, since they probably form a loop.
+
+
+class Route(NamedTuple):
+    """The way from a relative path to its file.
+
+    Attributes:
+        paths_by_link: Each symbolic link on the way, in order, and the file's path through it.
+        real_path: The file's path without any link.
+    """
+
+    paths_by_link: dict[Path, Path]
+    real_path: Path
+
+
+class Location:
+    """The path under which a node finds its data file."""
+
+    def __init__(self, given_path: str) -> None:
+        self._given_path = given_path
+        self._route = Route({}, Path(os.path.realpath(given_path)))
+        self.refresh()
+
+    @property
+    def path(self) -> str:
+        """The path as given or, if it is relative to a deleted folder, what remains of its route.
+
+        While the given path works, it applies, since that is where the next start will look.
+        """
+        with suppress(FileNotFoundError):
+            os.path.abspath(self._given_path)  # This raises if the working folder is gone.
+            return self._given_path
+
+        route = self._route
+        for link, path in route.paths_by_link.items():
+            if os.path.lexists(link):
+                return str(path)
+        return str(route.real_path)
+
+    def refresh(self) -> None:
+        """Remember where the path leads now. Call this whenever a link may have been repointed."""
+        with suppress(OSError):  # If the working folder is gone, keep the last route.
+            working_folder = Path.cwd()
+            route = _trace(self._given_path, working_folder)
+            # A prune may delete a link before the folder. The path then leads to a file in the
+            # release, which is about to be deleted too, so such a route is not worth remembering.
+            if route.paths_by_link and not route.real_path.is_relative_to(working_folder):
+                self._route = route
+
+
+def _trace(path: str, working_folder: Path) -> Route:
+    """Follow a path one name at a time, as the system does."""
+    paths_by_link: dict[Path, Path] = {}
+    link_count = 0
+    reached = working_folder
+    names = list(Path(path).parts)
+    while names and link_count < MAX_LINKS:
+        name, *names = names
+        entry = reached.parent if name == ".." else reached / name
+        if entry.is_symlink():
+            link_count += 1
+            paths_by_link.setdefault(entry, entry.joinpath(*names))
+            names = [*entry.readlink().parts, *names]
+        else:
+            reached = entry
+    return Route(paths_by_link, reached.joinpath(*names))
