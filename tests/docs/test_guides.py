@@ -6,6 +6,7 @@ shows, apart from ids, dates, versions and alignment.
 Other tests paste a recipe into an ordinary shell, where a step fails or has been run before.
 """
 
+import itertools
 import os
 import re
 import shutil
@@ -27,7 +28,7 @@ from tests.guides import (
     run_in_one_shell,
     use_ports,
 )
-from tests.helpers import require_program, write_private
+from tests.helpers import require_program, wait_until, write_private
 
 pytestmark = pytest.mark.heavy
 
@@ -147,6 +148,26 @@ def test_guide_to_language_models_works_with_a_copy_of_its_example(tmp_path):
 def test_runbook_procedure_ends_with_the_right_count(heading, accident, tmp_path):
     text = REHEARSAL.format(setup=NODE_WITH_BACKUP + accident, procedure=read_procedure(heading))
     follow(text, find_free_ports(len(DOCUMENTED_PORTS)), tmp_path)
+
+
+def test_limit_for_reclaiming_suffices_for_a_small_node(start_process, tmp_path):
+    """A node's first rows are free, so twice the rows take far more than twice the capacity."""
+    data = f"--data={tmp_path}/a.db"
+    for _crash in range(3):
+        node = start_process(data)
+        wait_until(lambda node=node: node.client.get("/readyz").ok)
+        for names in itertools.batched(map(str, range(35_000)), 1000, strict=True):
+            assert node.client.post("/increments?durable=true", json=dict.fromkeys(names, 1)).ok
+        used = int(re.search(r"\ncounter_windows (\d+)", node.client.get("/metrics").text)[1])
+        node.kill()
+
+    procedure = read_procedure("Reclaim memory after crashes")
+    assert "at 2.5 times their `counter_windows`, plus a million and a half" in procedure
+    limit = int(2.5 * used) + 1_500_000
+    before = f"counter-server --port 8080 {data} --max-windows {limit} &\n"
+    before += "counter-server check --port 8080 --wait 60"
+    recipe, _ = find_blocks(procedure, "sh")
+    assert paste(recipe, tmp_path, before, "counter get 7") == (True, "3\n")
 
 
 def test_deletion_can_be_undone_from_a_read_only_backup(tmp_path):
