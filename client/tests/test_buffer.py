@@ -1,6 +1,7 @@
 """The buffer counts exactly once across node failures, forks and process exits."""
 
 import enum
+import multiprocessing
 import subprocess
 import sys
 import textwrap
@@ -292,6 +293,34 @@ def test_buffer_is_flushed_when_a_multiprocessing_child_exits(shared_node, conne
     """
     run_program(program, shared_node)
     assert connect(shared_node).count("jobs") == 1
+
+
+JOBS_MODULE = """
+from counter_client import Counters
+
+buffer = Counters({url!r}, **{options}).buffer(interval=60)
+buffer.add("starts/{method}")
+
+def work():
+    buffer.add("jobs/{method}", 100)
+"""
+
+
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+def test_child_flushes_a_buffer_that_an_import_has_used(shared_node, counters, tmp_path, method):
+    """A forkserver's child imports its target's module first, and then clears its exit hooks."""
+    module = JOBS_MODULE.format(url=shared_node, options=GENEROUS_TIMEOUTS, method=method)
+    (tmp_path / "jobs.py").write_text(module)
+    program = f"""
+        sys.path.append({str(tmp_path)!r})
+        import jobs, multiprocessing
+        child = multiprocessing.get_context({method!r}).Process(target=jobs.work)
+        child.start()
+        child.join()
+    """
+    run_program(program, shared_node)
+    assert counters.count(f"jobs/{method}") == 100
+    assert counters.count(f"starts/{method}") == (1 if method == "fork" else 2)
 
 
 def test_add_from_the_last_exit_handler_is_sent(shared_node, connect):
