@@ -160,7 +160,7 @@ def test_status_has_a_row_for_each_member_but_asks_only_listed_nodes(show, scrip
 
 
 def test_a_slow_step_shows_its_progress(run, terminal, counters, capsys, monkeypatch):
-    monkeypatch.setattr("counter_client.cli.writes.DELETIONS_PER_BATCH", 1)
+    monkeypatch.setattr("counter_client.cli.delete.DELETIONS_PER_BATCH", 1)
     counters.increment_many({"slow/a": 1, "slow/b": 1})
     errors = []
 
