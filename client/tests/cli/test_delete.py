@@ -5,6 +5,7 @@ import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from scripted_node import COUNTED, CUT, OVERLOADED, response
 
@@ -135,19 +136,80 @@ def test_a_rerun_that_finds_only_a_pattern_still_waits_for_a_copy(run, scripted_
     assert (status, "is complete" in errors) == (75, False)
 
 
-def test_delete_empty_spares_a_counter_that_is_counted_during_its_question(
-    run, counters, monkeypatch
-):
-    for name in "asked/idle", "asked/live":
-        counters.increment(name)
-        counters.increment(name, -1)
-    monkeypatch.setattr("click.confirm", lambda *_, **__: counters.increment("asked/live", 7))
-    assert run("delete", "--empty", "--prefix", "asked/").status == 0
-    assert run("ls", "asked/").stdout == "asked/live\t7\n"
-
-
 def test_deleting_a_name_with_a_star_needs_no_peer(run, scripted_node):
     listing = response(200, {"counts": {"x*": 1}, "next": None})
     node = scripted_node(STANDALONE, listing, COUNTED, STANDALONE)
     assert run("delete", "x*", "--servers", node).status == 0
     assert not any("fresh=active" in request.line for request in node.requests)
+
+
+def create_empty(counters, *names):
+    for amount in 1, -1:
+        counters.increment_many(dict.fromkeys(names, amount))
+
+
+@pytest.mark.parametrize(
+    "selector, output",
+    [(["--prefix", "race/", "--yes"], "counters deleted: 1\n"), (["race/live"], "")],
+)
+def test_delete_empty_spares_a_counter_that_is_counted_at_the_last_moment(
+    run, counters, monkeypatch, selector, output
+):
+    send_batch = BulkClient.send_batch
+
+    def count_and_send(*arguments, **options):
+        counters.increment("race/live", 7)
+        return send_batch(*arguments, **options)
+
+    counters.delete("race/live")
+    create_empty(counters, "race/idle", "race/live")
+    monkeypatch.setattr(BulkClient, "send_batch", count_and_send)
+    result = run("delete", "--empty", *selector)
+    assert result == (0, output, "counter: spared, since it has counts: race/live\n")
+    assert counters.count("race/live") == 7
+
+
+def test_delete_empty_names_only_a_few_of_many_spared_counters(run, counters):
+    counters.increment_many({f"many/{number}": 1 for number in range(30)})
+    status, output, errors = run("delete", "--empty", "--prefix", "many/")
+    assert (status, output) == (0, "counters deleted: 0\n")
+    assert errors.splitlines()[10:] == ["counter: counters spared in all: 30"]
+
+
+def test_delete_empty_erases_a_name_only_if_each_window_is_0(run, counters):
+    create_empty(counters, "one/a", "one/a@1d", "one/ab")
+    counters.increment("one/b@1d", 5, at=days_ago(3))
+    counters.increment("one/b@1d", -5)
+    counters.add_member("one/u@1d:unique", "ann")
+
+    for name in "one/a", "one/a@24h", "one/missing":
+        assert run("delete", "--empty", "--strict", name) == (0, "", "")
+    for name in "one/b@1d", "one/u@24h:unique":
+        assert run("delete", "--empty", name).stderr.endswith(f"has counts: {name}\n")
+    assert list(dict(counters.counts("one/"))) == ["one/ab", "one/b@1d", "one/u@1d:unique"]
+
+
+def test_delete_empty_notices_a_name_without_its_window(run, counters):
+    create_empty(counters, "hinted@1d")
+    assert "did you mean hinted@1d?" in run("delete", "--empty", "hinted").stderr
+
+
+def test_delete_empty_erases_nothing_if_the_token_may_not_write_a_name(
+    run, connect, tmp_path, monkeypatch
+):
+    tokens = write_private(tmp_path / "tokens", "write all\nwrite some t/a/\nread some t/")
+    with run_node("--token-file", str(tokens)) as url:
+        counters = connect(url, token="all")
+        create_empty(counters, "t/a/x", "t/b/x")
+        monkeypatch.setenv("COUNTER_TOKEN", "some")
+
+        status, _, errors = run("delete", "--empty", "--prefix", "t/", "--yes", "--servers", url)
+        assert (status, "t/b/x" in errors, "nothing was deleted" in errors) == (1, True, True)
+        assert list(dict(counters.counts())) == ["t/a/x", "t/b/x"]
+
+
+def test_delete_empty_says_if_the_node_is_too_old(run, scripted_node):
+    refusal = {"type": "about:blank", "detail": "mode must be add or set or delete"}
+    node = scripted_node(response(200, {"count": 0}), response(400, refusal))
+    status, _, errors = run("delete", "--empty", "x", "--servers", node)
+    assert (status, "needs nodes of version 7.0" in errors, len(node.requests)) == (1, True, 2)

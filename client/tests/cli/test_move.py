@@ -19,7 +19,7 @@ from counter_client.values import batches
 
 from tests.helpers import wait_until, write_private
 
-DELETE_ADVICE = "counter delete --strict"
+DELETE_ADVICE = "counter delete --strict --empty"
 
 
 def day(age):
@@ -105,6 +105,14 @@ def test_merge_adds_to_what_new_has_and_a_second_run_changes_nothing(run, counte
         status, output, _ = run("move", "merge/a", "merge/b", "merge/c")
         assert (status, output) == (0, f"windows moved: {moved}\n")
         assert dict(counters.counts("merge/")) == {"merge/a": 0, "merge/b": 0, "merge/c": 321}
+
+
+@pytest.mark.parametrize("old", ["advised/it's@1d", "-advised@1d"])
+def test_the_advised_deletion_removes_old(run, counters, old):
+    counters.increment(old, 3)
+    _, command, _ = run("move", "--", old, "advised/new@1d").stderr.split("`")
+    assert run(*shlex.split(command)[1:]) == (0, "", "")
+    assert list(counters.counts(old)) == []
 
 
 def test_negative_count_moves_with_a_warning(run, counters):

@@ -61,3 +61,33 @@ def test_a_retried_deleting_batch_keeps_later_counts(node):
     node.post("/increments?mode=delete", **request)
     node.post("/increment/a")
     assert node.post("/increments?mode=delete", **request).json()["counts"] == {"a": 1, "b": 0}
+
+
+@pytest.mark.parametrize(
+    "name, value",
+    [
+        ("b", -1),
+        ("b@1d", [["2026-12-01", 5], [None, -5]]),
+        ("b@1d", [["2026-12-16", 1]]),  # tomorrow
+        ("b@1d:unique", "ann"),
+    ],
+)
+def test_delete_empty_rejects_a_counter_with_a_count_in_any_window(noon, node, name, value):
+    node.post("/increments", json={"a@1d": [[None, 1], [None, -1]], name: value})
+    before = node.get("/counts?format=csv").text
+
+    problem = node.post("/increments?mode=delete-empty", json={"a@1d": 0, name: 0}).json()
+    assert (problem["type"], problem["name"]) == ("/problems/out-of-bounds", name)
+    assert node.get("/counts?format=csv").text == before
+
+
+def test_a_lenient_delete_empty_erases_the_other_counters_only_once(node):
+    node.post("/increments", json={"a": [[None, 1], [None, -1]], "b": 1})
+    headers = {"Prefer": "handling=lenient", "Idempotency-Key": "once"}
+    for _attempt in range(2):
+        response = node.post(
+            "/increments?mode=delete-empty", json={"a": 0, "b": 0}, headers=headers
+        )
+        assert [each["entry"] for each in response.json()["rejected"]] == [1]
+        assert list(node.get("/counts").json()["counts"]) == ["b"]
+        node.post("/increment/b?amount=-1")
