@@ -3,7 +3,6 @@
 import re
 
 import pytest
-from counter_client.cli.bulk.client import BulkClient
 from counter_client.testing import run_node
 from import_options import add
 from log_lines import day
@@ -44,17 +43,6 @@ def test_skip_rejected_loads_what_fits_and_names_the_rest(run, load, small_node)
     status, _, errors = load(*TOTALS, options=options)
     assert (status, errors.count("--max-counters"), errors.count(": no room")) == (0, 1, 500)
     assert run("sum").stdout == "2000\n"
-
-
-def test_a_node_without_a_forecast_is_called_full_only_once(load, small_node, monkeypatch):
-    check_batch = BulkClient.check_batch
-    monkeypatch.setattr(
-        BulkClient, "check_batch", lambda *arguments: check_batch(*arguments)._replace(fields={})
-    )
-    for expected_status in (75, 1):  # The first run fills the node.
-        status, _, errors = load(*TOTALS, options=add())
-        assert (status, errors.count("has reached --max-counters")) == (expected_status, 1)
-        assert "lifetime/" not in errors
 
 
 def test_a_dry_run_tells_how_many_counters_are_new(run, load):

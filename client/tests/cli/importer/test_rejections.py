@@ -170,9 +170,12 @@ def test_keep_is_advised_for_windows_that_it_can_reopen(load):
 def test_keep_is_not_advised_for_windows_that_are_already_deleted(load, scripted_node):
     detail = "windows of 1d are kept only since 2026-12-06; the earlier ones have been deleted"
     rejection = {"entry": 0, "type": "/problems/window-expired", "detail": detail}
+    limit = {"limit": 9, "room": 9, "activated": [], "freed": 0, "min_added": 0, "max_added": 0}
+    forecast = {"new_counters": [], "new_windows": 0}
+    forecast |= dict.fromkeys(["counters", "windows", "rows"], limit)
     node = scripted_node(
         response(200, {"counts": {}, "next": None}),
-        response(200, {"counts": {}, "rejected": [rejection]}),
+        response(200, {"counts": {}, "rejected": [rejection], "forecast": forecast}),
     )
     errors = load("a@1d,2026-12-01,1", options=["--set", "--servers", node]).stderr
     assert ("remove the expired rows" in errors, "--keep" in errors) == (True, False)
