@@ -99,6 +99,7 @@ def test_a_row_that_may_be_the_sum_of_kept_rows_is_not_added_on_top(diff, kept, 
         ("a@1d", "1796256000", "1796342400"),  # two midnights
         ("a@1h", "2026-11-03T10:01:00Z", "2026-11-03T10:00:00Z"),
         ("a@1d", "soon", "2026-11-03"),
+        ("a@1d", "2026-11-02T24:00:00Z", "2026-11-03"),
         ("a@1mo", "9999-12-31T23:00:00Z", "0001-01-01T01:00:00Z"),
     ],
 )
@@ -163,6 +164,13 @@ def test_an_unclear_file_prints_no_rows(diff, before, after, error):
 def test_an_invalid_time_is_left_for_import_to_reject(diff):
     after = ['a@1d,"=soon,",1', "a@1d,2026-02-30T10:00:00Z,1"]
     assert rows_of(diff([HEADER], after)) == ["a@1d,2026-02-30T10:00:00Z,1", 'a@1d,"\'=soon,",1']
+
+
+@pytest.mark.parametrize(
+    "time", ["2026-12-03T24:00:00Z", "2026-12-03 24:00:00+01", "20261203T240000Z"]
+)
+def test_the_hour_24_is_not_taken_for_the_next_day(diff, time):
+    assert rows_of(diff([HEADER], [f"a@1d,{time},1"])) == [f"a@1d,{time},1"]
 
 
 def test_one_file_may_be_standard_input(run, tmp_path):

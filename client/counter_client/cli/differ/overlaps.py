@@ -9,10 +9,11 @@ November 5. That row is no sum, and replaces only itself. But 05:00 UTC starts a
 """
 
 from collections import defaultdict
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, timedelta
 from functools import cache, lru_cache
 
 from ...months import MONTH
+from ..csv_format.cells import parse_iso_time
 from ..csv_format.reading import Table
 from ..windows import CALENDAR_UNITS, UNIT_SECONDS, WIDTH
 from .matching import Counts, RowKey
@@ -82,7 +83,7 @@ def to_seconds(time: str) -> int | None:
     """Return the Unix time at which a time begins in UTC, or None if nodes would reject it."""
     day_or_instant = f"{time}-01" if MONTH.fullmatch(time) else time
     try:
-        moment = datetime.fromisoformat(day_or_instant).replace(tzinfo=UTC)
+        moment = parse_iso_time(day_or_instant).replace(tzinfo=UTC)
     except ValueError:
         return None
     return int(moment.timestamp()) if EPOCH.year <= moment.year < date.max.year else None
