@@ -17,18 +17,6 @@ HEADER = "name,start,count"
 NAME_PARTS = [*"ab ,;|\"'=+é\ufeff", "name", "count", "Total", "NULL", "east total"]
 
 
-@pytest.fixture
-def diff(run, tmp_path):
-    """A function that compares two files, given their lines."""
-
-    def diff(before, after, *options):
-        for name, lines in [("before.csv", before), ("after.csv", after)]:
-            (tmp_path / name).write_text("".join(f"{line}\n" for line in lines), "utf-8")
-        return run("diff", tmp_path / "before.csv", tmp_path / "after.csv", *options)
-
-    return diff
-
-
 def rows_of(result):
     header, *rows = result.stdout.splitlines()
     assert (result.status, header) == (0, HEADER)
@@ -116,8 +104,8 @@ def test_a_row_that_is_no_sum_of_kept_rows_replaces_only_itself(diff, name, chan
         ("a@1w,2026-11-02,5", "a@1w,2026-11-09,7"),
         ("a@1mo,2026-11-30,5", "a@1mo,2026-12-31,7"),
         ("a@1d,1796292000,5", "a@1d,2026-12-05,7"),
-        ("a@1mo,1793491200,5", "a@1mo,1796083200,7"),  # November 1 and December 1, in UTC
-        ("a@1d,1796342400,5", "a@1d,1796256000,7"),  # two midnights
+        ("a@1mo,1793491200,5", "a@1mo,2026-11-30T23:00:00-01:00,7"),  # two months, in UTC
+        ("a@1d,1796342400,5", "a@1d,2026-12-02T23:00:00-01:00,7"),  # two midnights
     ],
 )
 def test_a_window_may_be_added_beside_those_that_are_kept(diff, kept, added):
@@ -128,12 +116,17 @@ def test_an_instant_is_not_corrected_at_a_date(diff):
     """West of Greenwich, these two are different days."""
     files = [HEADER, "a@1d,1796083200,100"], [HEADER, "a@1d,2026-12-01T00:00:00Z,90"]
     rows = rows_of(diff(*files, "--missing", "zero"))
-    assert rows == ["a@1d,2026-12-01,90", "a@1d,1796083200,-100"]
+    assert rows == ["a@1d,2026-12-01,90", "a@1d,2026-11-30T23:00:00-01:00,-100"]
 
 
 def test_an_event_at_midnight_stays_an_instant(diff):
     events = ["a@1d,2026-12-03T10:00:00Z,1"]
-    assert rows_of(diff(events, [*events, "a@1d,2026-12-04T00:00:00Z,7"])) == ["a@1d,1796342400,7"]
+    rows = rows_of(diff(events, [*events, "a@1d,2026-12-04T00:00:00Z,7"]))
+    assert rows == ["a@1d,2026-12-03T23:00:00-01:00,7"]
+
+
+def test_another_instant_is_written_as_unix_time(diff):
+    assert rows_of(diff([HEADER], ["a@1d,2026-12-03T10:00:00Z,1"])) == ["a@1d,1796292000,1"]
 
 
 def test_one_time_of_day_does_not_move_the_other_rows(diff):

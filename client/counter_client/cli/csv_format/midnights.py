@@ -7,10 +7,15 @@ time zones.
 
 But in a file with one row for each event, the same timestamp does mean an instant. Sums all start
 at midnight, so if any day, week or month has another time, all midnights remain instants.
+
+A Unix time is always an instant. But if all starts are Unix times at midnight UTC, they may be
+meant as dates, so this module also collects those for ../importer/unix_midnights.py.
 """
 
+from datetime import datetime
+
 from ..windows import CALENDAR_UNITS
-from .cells import Start
+from .cells import UTC_MIDNIGHT, Start
 
 
 class Midnights:
@@ -27,14 +32,32 @@ class Midnights:
         self.dates: dict[object, str] = {}
         self._midnight_count = 0
         self._event_count = 0
+        self._first_event_time = ""
+        self._unix_midnights: set[str] = set()
+        self._has_other_starts = False
 
     def add(self, name: str, start: Start, line_number: int) -> None:
-        if start.midnight_of and name.endswith(CALENDAR_UNITS):
+        if not (start.time and name.endswith(CALENDAR_UNITS)):
+            return
+
+        if start.is_unix_midnight:
+            self._unix_midnights.add(start.time)
+        elif start.time[0].isdecimal():  # Nodes reject a start like "null", so it proves nothing.
+            self._has_other_starts = True
+
+        if start.midnight_of:
             self._midnight_count += 1
             self.dates[start.time] = start.midnight_of
-        elif start.is_within_day and name.endswith(CALENDAR_UNITS):
+        elif start.is_within_day:
             self._event_count += 1
-            self.first_event_line = self.first_event_line or line_number
+            if not self.first_event_line:
+                self.first_event_line, self._first_event_time = line_number, start.time
+
+    def list_unix_midnights(self) -> list[datetime]:
+        """Return the distinct starts in order if all are Unix times at midnight UTC, or else []."""
+        if self._has_other_starts:
+            return []
+        return sorted(map(datetime.fromisoformat, self._unix_midnights))
 
     @property
     def are_ambiguous(self) -> bool:
@@ -48,8 +71,12 @@ class Midnights:
         return start.time
 
     def describe_ambiguity(self) -> str:
+        spelling = "Unix times"
+        # As Unix times, the starts might then all be at midnight UTC, which `import` can refuse.
+        if self._first_event_time.endswith(UTC_MIDNIGHT):
+            spelling = "timestamps in a zone where it is not midnight"
         return (
             f"line {self.first_event_line}: this row has a time of day, but most rows are at"
             " midnight, so they may be sums or single events; write the starts of sums as plain"
-            " dates, and those of events as Unix times"
+            f" dates, and those of events as {spelling}"
         )

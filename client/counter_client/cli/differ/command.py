@@ -32,7 +32,7 @@ def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
         raise click.UsageError("only one of the files can be -; save the other one first")
 
     old_table, new_table = read_file(before, label="BEFORE: "), read_file(after, label="AFTER: ")
-    # The output has only Unix times for these rows, so `import` could not refuse them any more.
+    # The output spells these rows as plain instants, so `import` could not refuse them any more.
     if new_table.midnights.are_ambiguous and not old_table.midnights.first_event_line:
         raise Stop(f"AFTER: {new_table.midnights.describe_ambiguity()}")
     warn_of_unique_counters(old_table, new_table)

@@ -1,0 +1,88 @@
+"""Keeps daily sums that are dated by Unix times from landing a day early.
+
+Usage exports often date each day by its midnight in UTC, as a Unix time: 1796256000 for December 3.
+But a Unix time is an instant, and in Los Angeles that one is on the afternoon of December 2. Events
+can have such times too, so the command does not guess. It refuses a file that has only such starts.
+
+In three cases it only warns:
+
+1. The file has a single time. A job that loads each hour has such a file once a day.
+2. An earlier run has bound the key to these rows. A refusal would leave that import half done.
+3. The caller has no token, and so can learn neither the time zone nor whether the key is bound.
+"""
+
+from collections.abc import Iterable
+from datetime import datetime, tzinfo
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from ...client import Counters
+from ...errors import Refused
+from ...problems import Problem
+from ...transport.messages import Request
+from ..csv_format.midnights import Midnights
+from ..output import Stop, warn
+
+PROBLEM = (
+    "all starts of days, weeks or months are Unix times at midnight UTC,"
+    " which count for the day before"
+)
+HOW_TO_MOVE = (
+    "never load rows again that are already imported; to move those to their dates, run"
+    " `counter diff OLD.csv DATED.csv --missing zero`, without any skipped rows in OLD.csv,"
+    " and import its output with --add --key NEW-NAME"
+)
+
+
+def check_unix_midnights(counters: Counters, midnights: Midnights, *, is_rerun: bool) -> None:
+    """Stop or warn if a file's days all start at midnight UTC, and the cluster is west of UTC.
+
+    `is_rerun` says that an earlier run has bound the import's key to the same rows.
+    """
+    times = midnights.list_unix_midnights()
+    if not times:
+        return
+
+    zone = read_zone(counters)
+    if zone is None:
+        warn(f"{PROBLEM} if the cluster is west of UTC; write the starts of sums as plain dates")
+        warn(HOW_TO_MOVE)
+        return
+
+    time = find_early_time(times, zone)
+    if time is None:
+        return
+
+    unix_time = int(time.timestamp())
+    lines = [
+        f"{PROBLEM} in the cluster's time zone, {zone}",
+        f"if the rows are sums, use plain dates: write {unix_time} as {time.date()}",
+        "if they are events, use the cluster's offset:"
+        f" write {unix_time} as {time.astimezone(zone).isoformat()}",
+        HOW_TO_MOVE,
+    ]
+    if is_rerun:
+        lines.append("this run finishes the earlier one, but a new key may need a rewritten file")
+    elif len(times) > 1:
+        raise Stop(*lines)
+    for line in lines:
+        warn(line)
+
+
+def find_early_time(times: Iterable[datetime], zone: tzinfo) -> datetime | None:
+    """Return the first of some times in UTC that has an earlier date in `zone`, if any."""
+    return next((time for time in times if time.astimezone(zone).date() < time.date()), None)
+
+
+def read_zone(counters: Counters) -> tzinfo | None:
+    """Return the cluster's time zone, or None for an anonymous caller."""
+    try:
+        clock = counters.transport.read(Request("GET", "/time")).fields
+    except Refused as error:
+        if error.type != Problem.TOKEN_MISSING:
+            raise
+        return None
+
+    try:
+        return ZoneInfo(clock["time_zone"])
+    except ZoneInfoNotFoundError:  # Windows has no database of zones, so use today's offset.
+        return datetime.fromisoformat(clock["local"]).tzinfo
