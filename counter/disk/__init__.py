@@ -9,7 +9,4 @@ sidecars.py         Finds the other files that belong to the data file.
 locking.py          Stops a second node from using the file.
 saved_writer_id.py  The writer id that a standalone node saves for its next run.
 erasure.py          Decides when to vacuum the file, which erases the names of deleted counters.
-backups.py          Copies the file, and puts a copy in its place.
-scratch.py          Temporary copies, and the removal of those that a killed command has left.
-read_only.py        Opens the file for a backup, without changing it or following its journal.
 """

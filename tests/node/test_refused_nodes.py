@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter import recovery
+from counter.backup import recovery
 from counter.config import Config
 from counter.errors import ConfigError
 from counter.node.joining import JoinState

@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter import recovery
+from counter.backup import recovery
 from counter.disk import database
 
 pytestmark = pytest.mark.usefixtures("disks")

@@ -7,7 +7,7 @@
 To roll back a cluster, stop all nodes, restore the same backup on each, and start them again. Every
 node then starts with the counts, so none can report ready while it is still empty.
 
-disk/backups.py copies and verifies the files. This module adds the checks around that: a backup
+copying.py copies and verifies the files. This module adds the checks around that: a backup
 warns if it may be incomplete, and a restore refuses to proceed if the node would reject the backup,
 or would delete some of its history because of a shorter retention (--keep).
 """
@@ -23,10 +23,11 @@ from pathlib import Path
 from typing import BinaryIO
 
 from counter.api.reports import export
+from counter.backup import copying
 from counter.cluster.cluster import Cluster
 from counter.config import Config
 from counter.crdt.table import new_id
-from counter.disk import backups, database, datafile, locking, saved_options, sidecars
+from counter.disk import database, datafile, locking, saved_options, sidecars
 from counter.disk.database import Meta
 from counter.disk.diagnosis import explain_errors
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
@@ -59,10 +60,10 @@ def back_up(config: Config, destination: str) -> bool:
         is_in_use = locking.is_locked(path)
 
     with report_progress(_say) as tracker:
-        if destination == backups.STANDARD_STREAM:
+        if destination == copying.STANDARD_STREAM:
             meta = _print_backup(path, tracker)
         else:
-            meta = backups.back_up(path, destination, tracker)
+            meta = copying.back_up(path, destination, tracker)
 
     warnings = list_warnings(meta, is_in_use=is_in_use, now=started_at)
     _say(f"backed up the counts that were saved at {_format_time(meta)}")
@@ -109,7 +110,7 @@ def _print_backup(path: str, tracker: Tracker) -> Meta:
                 os.fchmod(output.fileno(), database.PRIVATE_MODE)
 
         with (
-            backups.scratch_copy(path, tracker, beside=path) as (copy, meta),
+            copying.scratch_copy(path, tracker, beside=path) as (copy, meta),
             copy.open("rb") as file,
         ):
             tracker.begin("writing the backup")
@@ -136,7 +137,7 @@ def restore(config: Config, source: str) -> None:
     with explain_errors(path), locking.lock(path), report_progress(_say) as tracker:
         with _check_backup(config, source, path, tracker) as (copy, description):
             tracker.begin(f"replacing {path}")
-            old_file = backups.install(copy, path)
+            old_file = copying.install(copy, path)
 
     print(f"restored {description}")
     print("to repair only this node, start it with --peers, and it catches up from the others")
@@ -166,8 +167,8 @@ def check_restore(config: Config, source: str) -> None:
 def _check_paths(source: str, path: str) -> None:
     """Raise an error if --data is unusable, or seems to have been confused with the backup."""
     locking.require_file_name(path)
-    backups.refuse_root(path)
-    if source == backups.STANDARD_STREAM:
+    copying.refuse_root(path)
+    if source == copying.STANDARD_STREAM:
         return
     if os.path.realpath(source) == os.path.realpath(path):
         raise ConfigError(f"{path} is both the backup and --data; name the backup first")
@@ -279,10 +280,10 @@ def _require_time_zone(zone: str) -> None:
 
 @contextmanager
 def _copy(source: str, tracker: Tracker, *, beside: str | None) -> Iterator[tuple[Path, Meta]]:
-    """Wrap backups.scratch_copy() with advice for a damaged backup."""
+    """Wrap copying.scratch_copy() with advice for a damaged backup."""
     with ExitStack() as stack:
         try:
-            scratch_copy = backups.scratch_copy(source, tracker, beside=beside)
+            scratch_copy = copying.scratch_copy(source, tracker, beside=beside)
             copy_and_meta = stack.enter_context(scratch_copy)
         except DamagedFile as error:
             advice = "if it is an incomplete copy, fetch it again, and otherwise use another backup"

@@ -1,4 +1,4 @@
-"""What `backup` and `export` print. tests/disk/test_backups.py covers the copying itself."""
+"""What `backup` and `export` print. test_copying.py covers the copying itself."""
 
 import os
 import signal
@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfoNotFoundError
 
 import pytest
 
-from counter import recovery
+from counter.backup import recovery
 from counter.commands import EXIT_MAY_LACK_WRITES
 from counter.disk import database
 from tests.disk.files import load, open_file, save, save_and_confirm

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from counter import commands
-from counter.disk.backups import back_up
+from counter.backup.copying import back_up
 from tests.disk.files import open_file, save
 from tests.helpers import add, new_store
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from counter.disk.read_only import SUPER_JOURNAL_TRAILER
+from counter.backup.read_only import SUPER_JOURNAL_TRAILER
 from tests.disk.files import load, read_folder
 from tests.helpers import count
 

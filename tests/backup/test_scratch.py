@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from counter.disk import read_only, scratch
+from counter.backup import read_only, scratch
 from tests.helpers import DEADLINE_S, PROGRAM, wait_until
 
 pytestmark = pytest.mark.usefixtures("stopped")

@@ -22,7 +22,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from counter.disk import database, read_only, scratch, sidecars
+from counter.backup import read_only, scratch
+from counter.disk import database, sidecars
 from counter.disk.database import Meta
 from counter.disk.diagnosis import FailedCheck, explain_errors, shows_damage
 from counter.errors import ConfigError, DataFileError

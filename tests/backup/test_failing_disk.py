@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from counter.disk import scratch
+from counter.backup import scratch
 from tests.disk.files import read_folder
 
 pytestmark = pytest.mark.usefixtures("stopped")

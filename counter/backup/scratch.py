@@ -8,7 +8,7 @@ input, and the containers that share a volume each have their own process ids. I
 locks its copy before creating it, and the OS releases that lock when the command dies.
 
     counter-scratch-ID         The copy.
-    counter-scratch-ID-lock    Its lock; see locking.py.
+    counter-scratch-ID-lock    Its lock; see disk/locking.py.
     counter-scratch-ID-...     Whatever else the command makes for it, such as SQLite's journal.
 """
 

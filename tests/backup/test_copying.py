@@ -10,9 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from counter.backup.copying import back_up
 from counter.commands import EXIT_MAY_LACK_WRITES
 from counter.disk import database
-from counter.disk.backups import back_up
 from counter.errors import DataFileError
 from tests.disk.files import (
     collect_garbage,
@@ -27,6 +27,12 @@ from tests.disk.files import (
     save_and_confirm,
 )
 from tests.helpers import PROGRAM, add, count, delete, new_store, sync
+
+
+@pytest.fixture
+def path(tmp_path):
+    """Where a test's data file goes."""
+    return tmp_path / "data"
 
 
 @pytest.fixture
