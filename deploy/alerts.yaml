@@ -9,6 +9,14 @@
 #         # If the nodes use TLS:
 #         scheme: https
 #         tls_config: {ca_file: ca.crt}
+#
+# On Kubernetes, the job that finds pods by their annotations is usually `kubernetes-pods`. Rename
+# it for the nodes, by ending its relabel_configs with:
+#
+#     - source_labels: [__meta_kubernetes_pod_label_app]
+#       regex: counter
+#       target_label: job
+#       replacement: counter
 
 groups:
   - name: counter
@@ -19,6 +27,16 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} is not responding."}
+
+      # A target that has vanished from service discovery, or has another job, is never "down".
+      - alert: CounterNodesMissing
+        expr: absent(up{job="counter"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Prometheus has no target with job="counter". Either all nodes are gone,
+            or their job has another name and must be relabeled as alerts.yaml shows.
 
       - alert: CounterNodeRestarts
         expr: changes(process_start_time_seconds{job="counter"}[15m]) > 2

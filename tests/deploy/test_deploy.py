@@ -255,9 +255,9 @@ def test_container_exits_on_sigterm_during_start_up(start_container):
 # The series that should trigger each alert, in promtool's notation at one sample a minute.
 FAULTS = {
     "CounterNodeDown": {"up": "0x20"},
+    "CounterNodesMissing": {"up": "1x13 stale"},
     "CounterNodeRestarts": {"process_start_time_seconds": "0+60x20"},
     "CounterNodesSeparated": {
-        "up": "1x20",
         'up{instance="other"}': "1x20",
         'counter_peers{state="active"}': "0x20",
     },
@@ -290,7 +290,7 @@ FAULTS = {
 def make_alert_test(alert, faults):
     """Return a promtool test in which `faults` trigger exactly this alert."""
     series = []
-    for name, values in faults.items():
+    for name, values in ({"up": "1x20"} | faults).items():
         metric, _, labels = name.removesuffix("}").partition("{")
         series.append({"series": f'{metric}{{job="counter",{labels}}}', "values": values})
     firing = {
