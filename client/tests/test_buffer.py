@@ -29,7 +29,7 @@ def run_program(text, url, prelude=""):
     start = f"""
 import os, sys
 import counter_client
-counter_client.buffer.EXIT_TIMEOUT_S = 60
+counter_client.buffer.sender.EXIT_TIMEOUT_S = 60
 counters = counter_client.Counters({url!r}, **{GENEROUS_TIMEOUTS})
 """
     command = [sys.executable, "-W", "ignore", "-c", prelude + start + textwrap.dedent(text)]
@@ -426,6 +426,6 @@ def test_a_sender_that_survives_a_fork_does_not_send_its_parents_batch(
     node = scripted_node(COUNTED)
     buffer = connect(node).buffer(interval=60)
     buffer.add("visits")
-    monkeypatch.setattr("counter_client.buffer.os", SimpleNamespace(getpid=lambda: "child"))
+    monkeypatch.setattr("counter_client.buffer.sender.os", SimpleNamespace(getpid=lambda: "child"))
     buffer.flush(60)
     assert node.requests == []

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from counter_client import buffer
+from counter_client.buffer import Buffer, sender
 from counter_client.transport.clock import ClusterClock
 from counter_client.values import Receipt
 
@@ -44,12 +44,12 @@ class Ledger:
 @pytest.fixture
 def create_buffer(monkeypatch):
     """A function that returns a new buffer, which sends one row at a time, and its `Ledger`."""
-    monkeypatch.setattr(buffer, "batches", lambda rows: ([row] for row in rows))
+    monkeypatch.setattr(sender, "batches", lambda rows: ([row] for row in rows))
 
     def create(interval):
         ledger = Ledger()
         options = {"clock": ClusterClock(), "interval": interval, "capacity": 9, "acks": 1}
-        return buffer.Buffer(lambda: buffer.Sender(ledger, **options)), ledger
+        return Buffer(lambda: sender.Sender(ledger, **options)), ledger
 
     return create
 
@@ -69,7 +69,8 @@ def interrupt(call, handler, step):
         is_signal_check = event == "call" or (
             event == "c_return" and function.__name__ != "__enter__"
         )
-        if is_signal_check and frame.f_code.co_filename == buffer.__file__ and next(steps) == step:
+        is_in_buffer = frame.f_globals["__name__"].startswith("counter_client.buffer.")
+        if is_signal_check and is_in_buffer and next(steps) == step:
             handler()
 
     sys.setprofile(hook)
@@ -102,7 +103,7 @@ def test_a_call_from_a_handler_works_or_changes_nothing(create_buffer, no_thread
         amounts = [11, outer_amount]
 
         def handler():
-            with contextlib.suppress(buffer.ReentrantCall):
+            with contextlib.suppress(sender.ReentrantCall):
                 assert inner_call(views) is not False or inner == outer == "close"
                 amounts.append(inner_amount)
 
@@ -164,7 +165,7 @@ def test_a_signal_does_not_end_the_flush_at_exit(shared_node, connect, handler):
     program = f"""
 import signal, sys
 import counter_client
-counter_client.buffer.EXIT_TIMEOUT_S = {DEADLINE_S}
+counter_client.buffer.sender.EXIT_TIMEOUT_S = {DEADLINE_S}
 counters = counter_client.Counters({shared_node!r}, timeout={DEADLINE_S})
 views = counters.buffer(interval=60)
 views.add({name!r})
