@@ -13,6 +13,7 @@ import contextlib
 from collections.abc import AsyncIterator, Iterable, Sequence
 from datetime import timedelta
 from functools import partial
+from typing import Self
 
 from ..arguments import require_type
 from ..buffer import Buffer
@@ -126,7 +127,7 @@ class AsyncCounters:
         await self._dispatcher.get().wait_for_writes()
         self.blocking.close()
 
-    async def __aenter__(self) -> AsyncCounters:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -5,6 +5,7 @@ that cannot be encoded would stay first in the sender's queue forever.
 """
 
 from collections.abc import Callable
+from typing import Self
 
 from ..arguments import to_amount, to_float, to_str
 from ..process import ProcessLocal
@@ -88,7 +89,7 @@ class Buffer:
             log_unsent(self.pending)
         return is_flushed
 
-    def __enter__(self) -> Buffer:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
