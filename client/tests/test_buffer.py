@@ -329,6 +329,22 @@ def test_add_from_the_last_exit_handler_is_sent(shared_node, connect):
     assert connect(shared_node).count("last") == 1
 
 
+def test_buffer_that_an_exit_handler_creates_is_flushed(shared_node, counters):
+    """If the handler had to import `multiprocessing`, that module's exit hook would never run."""
+    program = f"""
+import atexit
+from counter_client import Counters
+
+@atexit.register
+def count_at_exit():
+    buffer = Counters({shared_node!r}, **{GENEROUS_TIMEOUTS}).buffer(interval=60)
+    for _ in range(7):
+        buffer.add("created at exit")
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=CLIENT, check=True)
+    assert counters.count("created at exit") == 7
+
+
 def test_flush_works_when_no_thread_can_start(shared_node, connect, monkeypatch):
     def fail_to_start(thread):
         raise RuntimeError("can't create new thread at interpreter shutdown")
