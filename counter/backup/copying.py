@@ -23,9 +23,9 @@ from functools import partial
 from pathlib import Path
 
 from counter.backup import read_only, scratch
-from counter.disk import database, sidecars
-from counter.disk.database import Meta
+from counter.disk import database, file_format, sidecars, verifying
 from counter.disk.diagnosis import FailedCheck, explain_errors, shows_damage
+from counter.disk.file_format import Meta
 from counter.errors import ConfigError, DataFileError
 from counter.process import paths
 from counter.process.progress import Tracker
@@ -196,7 +196,7 @@ def _copy(path: str, copy: Path, destination: str) -> None:
                 # can tell them apart, and raises the more exact error.
                 if shows_damage(error):
                     with explain_errors(path):
-                        database.read_meta(db)
+                        verifying.read_meta(db)
                 raise
 
 
@@ -206,16 +206,16 @@ def _copy_standard_input(copy: Path, name: str) -> None:
         raise DataFileError("standard input has no backup; add < FILE, and use no -t in Docker")
     with explain_errors(str(copy.parent)), copy.open("wb") as file:
         # Check the header first, so that other input cannot fill the disk that a node saves to.
-        file.write(sys.stdin.buffer.read(database.HEADER.size))
+        file.write(sys.stdin.buffer.read(file_format.HEADER.size))
         file.flush()
         _check_header(str(copy), name)
         shutil.copyfileobj(sys.stdin.buffer, file)
 
 
 def _check_header(path: str, name: str) -> None:
-    """Like database.check_header(), but without its advice about --data."""
+    """Like file_format.check_header(), but without its advice about --data."""
     try:
-        database.check_header(path)
+        file_format.check_header(path)
     except DataFileError:
         advice = "if it is compressed or encrypted, unpack it first"
         raise DataFileError(f"{name} is damaged or is not a data file; {advice}") from None
@@ -224,7 +224,7 @@ def _check_header(path: str, name: str) -> None:
 def _verify(copy: Path, name: str, tracker: Tracker) -> None:
     """Check a copy's integrity. Error messages refer to it as `name`."""
     with explain_errors(name), database.connect(str(copy)) as db:
-        database.verify(db, tracker)
+        verifying.verify(db, tracker)
 
 
 def _mark_as_copy(copy: Path, name: str) -> Meta:

@@ -27,9 +27,16 @@ from counter.backup import copying
 from counter.cluster.cluster import Cluster
 from counter.config import Config
 from counter.crdt.table import new_id
-from counter.disk import database, datafile, locking, saved_options, sidecars
-from counter.disk.database import Meta
+from counter.disk import (
+    database,
+    datafile,
+    locking,
+    saved_options,
+    sidecars,
+    verifying,
+)
 from counter.disk.diagnosis import explain_errors
+from counter.disk.file_format import Meta
 from counter.errors import ConfigError, DamagedFile, DataFileError, Invalid
 from counter.model.names import normalize_prefix, suffix_of
 from counter.model.retention import Rule, windows_to_keep
@@ -296,7 +303,7 @@ def _load(copy: Path, meta: Meta, config: Config, tracker: Tracker) -> tuple[Sto
     node_id = new_id()
     store = Store(config, node_id, new_salt=new_id)
     with explain_errors("the backup"), database.connect(str(copy)) as db:
-        store.merge(database.read_delta(db, meta, tracker))
+        store.merge(verifying.read_delta(db, meta, tracker))
     rule_keeper = RuleKeeper(config, store, Cluster(config, node_id, Clock()))
     rule_keeper.restore(tuple(meta.keep))
     return store, rule_keeper

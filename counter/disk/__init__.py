@@ -1,7 +1,9 @@
 """The data file, which keeps the counts across a restart of the whole cluster.
 
 datafile.py         Keeps the file up to date while the node runs. Start here.
-database.py         The file's format, and the SQL that reads and writes it.
+file_format.py      The file's schema, metadata and checksums.
+database.py         Opens the file, and has the SQL that writes to it.
+verifying.py        Reads the file, and checks it for damage.
 diagnosis.py        Explains an error with the file, and tells damage from other causes.
 saved_options.py    Refuses a file that was written with another --cluster or --time-zone.
 location.py         Finds the file again after the node's working folder has been deleted.

@@ -14,7 +14,7 @@ until they are *binding*, which they become in two ways:
 """
 
 from counter.config import Config
-from counter.disk.database import Meta
+from counter.disk.file_format import Meta
 from counter.errors import ConfigError
 from counter.model.windows import is_machine_zone
 

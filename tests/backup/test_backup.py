@@ -14,7 +14,7 @@ import pytest
 
 from counter.backup import recovery
 from counter.commands import EXIT_MAY_LACK_WRITES
-from counter.disk import database
+from counter.disk import verifying
 from tests.disk.files import load, open_file, save, save_and_confirm
 from tests.helpers import DEADLINE_S, HOUR, PROGRAM, add, count, new_store, wait_until
 
@@ -79,14 +79,14 @@ def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
     monkeypatch.setattr("counter.process.progress.INTERVAL_S", 0.01)
     monkeypatch.setattr("counter.process.progress.LOG_INTERVAL_S", 0.01)
     monkeypatch.setattr(recovery, "_say", messages.append)
-    real_verify = database._verify
+    real_verify = verifying.verify_checksum
 
     def verify_slowly(crc, key, text):
         if key != "meta":
             wait_until(lambda: "verifying the counts: 0%" in messages)
         real_verify(crc, key, text)
 
-    monkeypatch.setattr(database, "_verify", verify_slowly)
+    monkeypatch.setattr(verifying, "verify_checksum", verify_slowly)
     run("backup new.db --data a.db")
     assert "verifying the counts: 0%" in messages
 
@@ -270,8 +270,8 @@ def test_node_can_save_while_an_export_is_loading(run, monkeypatch):
 
     store, file = open_file("a.db")
     assert save_and_confirm(file, add(store, "orders"))
-    read_delta = database.read_delta
-    monkeypatch.setattr(database, "read_delta", save_during_a_read)
+    read_delta = verifying.read_delta
+    monkeypatch.setattr(verifying, "read_delta", save_during_a_read)
     assert run("export a.db") == (0, "name,start,count\norders,,1\n", "")
     file.close()
 

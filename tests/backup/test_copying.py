@@ -69,7 +69,7 @@ def test_backup_leaves_a_rotated_backup_alone(path, copy):
 
 def test_backup_does_not_replace_a_file_that_appears_meanwhile(path, copy, monkeypatch):
     save(path, make_store())
-    monkeypatch.setattr("counter.disk.database.verify", lambda *_: copy.write_text("precious"))
+    monkeypatch.setattr("counter.disk.verifying.verify", lambda *_: copy.write_text("precious"))
     with pytest.raises(DataFileError, match="exists"):
         back_up(str(path), str(copy))
     assert copy.read_text() == "precious"
@@ -114,7 +114,7 @@ def test_node_can_save_while_a_backup_is_checked_and_written(path, copy, monkeyp
         db.rollback()
 
     with monkeypatch.context() as patch:
-        patch.setattr("counter.disk.database.read_meta", save_during_a_read)
+        patch.setattr("counter.disk.verifying.read_meta", save_during_a_read)
         back_up(str(path), str(copy))
     file.close()
     assert (count(load(copy), "visits"), count(load(path), "visits")) == (1, 2)
