@@ -1,6 +1,7 @@
 """The data file, which keeps the counts across a restart of the whole cluster.
 
 datafile.py         Keeps the file up to date while the node runs. Start here.
+loading.py          Loads the file when the node starts.
 file_format.py      The file's schema, metadata and checksums.
 database.py         Opens the file, and has the SQL that writes to it.
 verifying.py        Reads the file, and checks it for damage.
