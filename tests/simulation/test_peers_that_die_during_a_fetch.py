@@ -84,6 +84,14 @@ def test_fresh_true_does_not_go_on_without_the_peer(network, trio):
     assert (reply.problem, lost.address in reply.body["detail"]) == ("peers-late", True)
 
 
+def test_the_error_for_late_peers_has_advice_that_needs_no_command(network, trio):
+    network.kill("h3:1")
+    assert read(trio[0], "true").body["detail"] == (
+        "1 of 2 peers did not respond in time: h3:1; GET /peers shows their state;"
+        " retry, or check them with `counter status`"
+    )
+
+
 # Garbage collection and claims
 
 
