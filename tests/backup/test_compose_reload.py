@@ -14,6 +14,7 @@ import pytest
 import requests
 import yaml
 
+from counter.node.startup_checks import MISTYPED_VARIABLES
 from tests.certificates import make_authority, make_certificate
 from tests.helpers import PROGRAM, UNREACHABLE, Client, run_program, wait_until
 
@@ -156,6 +157,14 @@ def test_an_added_token_works_beside_the_old_one(start_cluster):
     Path("tokens").write_text(f"write {OLD}\nwrite {NEW}\n")
     assert reload().returncode == 0
     assert try_token(clients, OLD) == try_token(clients, NEW) == [200] * 3
+
+
+def test_variables_that_the_nodes_tolerate_do_not_stop_the_trial_node(start_cluster):
+    """Each resembles an option, and is accepted only because that option is set too."""
+    start_cluster()
+    set_variables("node1", COUNTER_TIME_ZONE="UTC", **dict.fromkeys(MISTYPED_VARIABLES, "other"))
+    result = reload()
+    assert result.returncode == 0, result.stderr
 
 
 def test_a_mistake_recreates_no_node(start_cluster):
