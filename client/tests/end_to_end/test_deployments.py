@@ -135,6 +135,13 @@ def test_page_views_example(serve, counter_node):
         }
 
 
+def test_django_example_sends_its_last_views_at_shutdown(serve, counter_node, connect):
+    with serve(counter_node, "uvicorn", "django_asgi:application", "--port", "0") as url:
+        for _ in range(3):
+            assert requests.get(url).text == "Hello!\n"
+    assert connect(counter_node).count("views/home@1d", last=2) == 3
+
+
 @pytest.mark.parametrize(
     "address, is_one_visitor",
     [("2001:db8::{}", True), ("2001:db8:{}::1", False), ("::ffff:192.0.2.{}", False)],
