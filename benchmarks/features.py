@@ -1,8 +1,8 @@
 """Measure each feature through each interface, at a usual size and at ten times that.
 
-    pip install -e '.[benchmarks]' -e './client[limits]'
+    pip install -e '.[benchmarks]' -e './client[cli,limits]'
     python benchmarks/features.py                           # print the table
-    python benchmarks/features.py --publish                 # and write it to benchmarks/README.md
+    python benchmarks/features.py --publish                 # and write it to features.csv
     python benchmarks/features.py top list --beside ../old  # compare some jobs with a checkout
 
 Takes about five minutes for each checkout, and needs Linux. Exits with status 1 if a job fails or
@@ -10,6 +10,7 @@ its result is wrong. benchmarks/README.md explains the columns.
 """
 
 import argparse
+import csv
 import itertools
 import json
 import os
@@ -28,6 +29,7 @@ from loads import Table
 from processes import ROOT
 from tables import PAGE, describe_setup, find_table, format_cell, format_table, replace_table
 
+RESULTS = ROOT / "benchmarks/features.csv"
 TITLE = "Feature"
 SETUP_TITLE = "Setup for features"
 USUAL, TENFOLD = 1, 10
@@ -105,6 +107,16 @@ def to_table(measurements: list[Measurement], checkouts: list[Checkout]) -> Tabl
     return table
 
 
+def write_results(table: Table) -> None:
+    """Write one checkout's table to RESULTS, without thousands separators in its figures."""
+    with RESULTS.open("w", encoding="utf-8", newline="") as file:
+        writer = csv.writer(file, lineterminator="\n")
+        writer.writerow([TITLE, "Usual size", *COLUMNS])
+        for label, row in table.items():
+            figures = [str(row[column]).replace(",", "") for column in COLUMNS]
+            writer.writerow([label, row["Usual size"], *figures])
+
+
 def parse_options() -> argparse.Namespace:
     descriptions = [f"  {name:20}{job.function.__doc__}" for name, job in JOBS.items()]
     parser = argparse.ArgumentParser(
@@ -125,7 +137,7 @@ def parse_options() -> argparse.Namespace:
         "--rounds", type=int, default=1, help="keep the best of this many rounds (default: 1)"
     )
     parser.add_argument(
-        "--publish", action="store_true", help="write this checkout's table to benchmarks/README.md"
+        "--publish", action="store_true", help="write this checkout's table to features.csv"
     )
     options = parser.parse_args()
 
@@ -147,7 +159,6 @@ def main() -> None:
     paths = [options.beside, ROOT] if options.beside else [ROOT]
     if options.publish:  # Fail now rather than after minutes of measuring.
         find_table(PAGE, SETUP_TITLE)
-        find_table(PAGE, TITLE)
 
     measurements = []
     failed = []
@@ -167,7 +178,7 @@ def main() -> None:
         raise SystemExit(f"These jobs failed: {', '.join(failed)}")
     if options.publish:
         replace_table(PAGE, SETUP_TITLE, describe_setup({"Rounds": options.rounds}))
-        replace_table(PAGE, TITLE, to_table(measurements, checkouts[-1:]))
+        write_results(to_table(measurements, checkouts[-1:]))
 
 
 if __name__ == "__main__":
