@@ -10,8 +10,10 @@ import itertools
 import os
 import re
 import shutil
+import signal
 import subprocess
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -73,6 +75,26 @@ from counter_client import Counters, Meter
 then = datetime.fromtimestamp({now}, timezone.utc)
 for amount in sys.argv[1:]:
     print(Meter(Counters(), "tokens").record(amount, "acme", int(amount), time=then).total)
+"""
+RECORD_TWO_SPELLINGS = """
+from datetime import UTC, datetime
+from counter_client import Counters, Meter
+
+meter = Meter(Counters(), "tokens", dimensions=["model"])
+meter.record("a", "org:7", 40, time=datetime.now(UTC), dimensions={"model": "large"}, cost=5)
+Counters().increment_many({
+    "tokens/org%3A7/large@1mo": 2,
+    "meters/org%3A7/tokens@1mo": 2,
+    "credit/org%3A7/balance": -3,
+    "users/org%3A7/tokens@1mo:unique": "alice",
+})
+"""
+READ_MERGED_CUSTOMER = """
+from datetime import UTC, datetime
+from counter_client import Counters, Meter
+
+meter = Meter(Counters(), "tokens", dimensions=["model"])
+print(meter.usage(at=datetime.now(UTC)), meter.balance("org:7"))
 """
 
 
@@ -202,6 +224,20 @@ def test_runbook_rejoins_a_node_that_ran_alone_with_its_counts(tmp_path):
     follow(text, find_free_ports(len(DOCUMENTED_PORTS)), tmp_path)
 
 
+def test_runbook_merges_two_spellings_once_although_a_step_is_repeated(tmp_path):
+    (tmp_path / "record.py").write_text(RECORD_TWO_SPELLINGS)
+    (tmp_path / "read.py").write_text(READ_MERGED_CUSTOMER)
+    before = """
+        counter-server --port 8080 --data a.db &
+        counter status --wait 60
+        python record.py
+        if python read.py; then exit 1; fi
+    """
+    export, merge = read_section(RUNBOOK, "Merge two spellings of a customer")
+    result = paste(export + merge + merge, tmp_path, before, "python read.py")
+    assert result == (True, "{('org:7', 'large'): 42} -8\n")
+
+
 def test_troubleshooting_guide_shows_a_healthy_cluster(cluster, tmp_path):
     ports = [node.address.rpartition(":")[2] for node in cluster]
     guide = use_ports((GUIDES / "troubleshooting.md").read_text(), ports)
@@ -219,6 +255,47 @@ def test_rate_limiter_logs_why_it_fails_open(start_node, tmp_path, monkeypatch, 
     [recipe] = find_blocks(read("docs/guides/rate-limits.md"), "python")
     exec(recipe, {})  # The recipe itself asserts that a request is admitted.
     assert "the token or its header is invalid" in caplog.text
+
+
+def test_rate_limiter_sends_the_usual_headers(start_node, monkeypatch):
+    monkeypatch.setenv("COUNTER_SERVERS", start_node().address)
+    guide = read("docs/guides/rate-limits.md")
+    names = {}
+    exec("".join(find_blocks(guide, "python") + find_blocks(guide, "py")), names)
+
+    # A new minute may free a hit, so send more than the limit and one.
+    responses = [names["check_limit"]("client-8") for _ in range(15)]
+    status, headers = responses[0]
+    assert (status, headers.keys() & {"Retry-After"}) == (200, set())
+    assert (headers["X-RateLimit-Limit"], headers["X-RateLimit-Remaining"]) == ("10", "9")
+    rejected = next(headers for status, headers in responses if status == 429)
+    assert 1 <= int(rejected["Retry-After"]) <= 60
+
+
+def test_event_from_the_outbox_counts_once(start_process, tmp_path, monkeypatch):
+    """The node is frozen during the web request, and may apply that attempt when it wakes up."""
+    node = start_process(f"--data={tmp_path}/a.db")
+    wait_until(lambda: node.client.get("/readyz").ok)
+    monkeypatch.setenv("COUNTER_SERVERS", node.client.address)
+    in_request, consumer = find_blocks(read("docs/guides/metering.md"), "py")
+    saved, acknowledged = [], []
+    deliveries = [[], saved]
+    names = {
+        "outbox": SimpleNamespace(add=lambda **event: saved.append(SimpleNamespace(**event))),
+        "queue": SimpleNamespace(
+            receive=lambda _: deliveries.pop(), acknowledge=acknowledged.extend
+        ),
+    }
+    exec(in_request, names)
+
+    with names["counters"]:
+        node.send_signal(signal.SIGSTOP)
+        names["record_usage"]("request-1", "acme", 42, "large")
+        node.send_signal(signal.SIGCONT)
+        exec(consumer, names)
+
+    assert [event.id for event in acknowledged] == ["request-1"]
+    assert node.client.get("/sum?prefix=tokens/&last=2").json()["total"] == 42
 
 
 @pytest.mark.parametrize("before", [":", "touch backup.db"], ids=["missing", "empty"])
@@ -338,6 +415,7 @@ def test_failed_read_does_not_invoice_last_month_again(tmp_path):
         ("runbook.md", "Undo a deletion"),
         ("runbook.md", "Reclaim memory after crashes"),
         ("runbook.md", "Rejoin a node that ran alone"),
+        ("runbook.md", "Merge two spellings of a customer"),
     ],
 )
 def test_failed_recipe_stops_a_script(page, heading, tmp_path):
