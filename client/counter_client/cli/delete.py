@@ -19,7 +19,8 @@ from ..values import Row, batches
 from .base import complete_name, main, strict_option
 from .bulk.client import BatchResult, BulkClient
 from .bulk.runner import BulkCommand, Runner, Wording
-from .output import Stop, excerpt, print_lines, print_write_result, show_progress, warn
+from .failures import Stop
+from .output import excerpt, print_lines, print_write_result, show_progress, warn
 from .windows import respell_window
 
 # A node holds its store's lock for a whole batch, and each counter may have years of windows.

@@ -7,7 +7,8 @@ from typing import Any
 
 from ..client import Counters
 from .base import ReportCommand, by_option, main
-from .output import ExitStatus, fail, print_bytes, show_progress, warn
+from .failures import ExitStatus, fail
+from .output import print_bytes, show_progress, warn
 
 
 @main.command(cls=ReportCommand)

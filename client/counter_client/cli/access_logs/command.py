@@ -22,14 +22,8 @@ from ...client import Counters
 from ...values import AnyRow, Row, batches
 from ..base import main
 from ..bulk.runner import BulkCommand, Runner, Wording
-from ..output import (
-    Stop,
-    discard_if_unwritable,
-    print_counts,
-    print_write_result,
-    show_progress,
-    warn,
-)
+from ..failures import Stop
+from ..output import discard_if_unwritable, print_counts, print_write_result, show_progress, warn
 from .files import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
 from .views import SITE_MARKER, SiteOptions, site_name

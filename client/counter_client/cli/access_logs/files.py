@@ -8,7 +8,8 @@ from typing import IO
 
 import click
 
-from ..output import Stop, read_with_progress
+from ..failures import Stop
+from ..output import read_with_progress
 
 MAX_LINE_BYTES = 128 * 1024  # A visitor can cause a longer line, so that is skipped, not refused.
 MAX_BYTES_WITHOUT_LINE_BREAK = 4 * 1024**3

@@ -28,8 +28,9 @@ import click
 
 from ...errors import CounterError, NotCounted, Refused
 from ...problems import Problem
-from ..base import Command, describe_error, status_of
-from ..output import ExitStatus, Stop, excerpt, fail, show_progress, warn
+from ..base import Command
+from ..failures import ExitStatus, Stop, describe_error, fail, status_of
+from ..output import excerpt, show_progress, warn
 from .barriers import wait_until_safe
 from .client import BulkClient
 

@@ -4,7 +4,8 @@ from typing import TextIO
 
 import click
 
-from ..output import Stop, read_with_progress, warn
+from ..failures import Stop
+from ..output import read_with_progress, warn
 from .cells import quote_cell
 from .reading import Table, read_lines, read_table
 

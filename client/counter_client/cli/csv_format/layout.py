@@ -12,7 +12,7 @@ import csv
 import re
 
 from ...names import has_windows
-from ..output import Stop
+from ..failures import Stop
 from .cells import Start, parse_count, parse_name, parse_start, quote_cell
 
 SEPARATORS = ",;\t|"  # Commas come first, so that a name in a file with commas may have ; or |.

@@ -10,7 +10,7 @@ from typing import TextIO
 
 from ...names import unescape_formulas
 from ...values import Row
-from ..output import Stop
+from ..failures import Stop
 from .cells import Start, quote_cell
 from .formatting import EXPORT_HEADER
 from .layout import BadLine, Header, Record, find_layout, is_header, parse_without_header

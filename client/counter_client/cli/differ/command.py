@@ -9,7 +9,8 @@ from ..base import main
 from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.formatting import EXPORT_HEADER, format_row
 from ..csv_format.reading import Table
-from ..output import Stop, excerpt, print_bytes, warn
+from ..failures import Stop
+from ..output import excerpt, print_bytes, warn
 from .matching import RowKey, to_counts
 from .overlaps import find_overlap
 

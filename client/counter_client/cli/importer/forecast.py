@@ -9,7 +9,7 @@ from collections import Counter
 
 from ...transport.results import Fields
 from ...values import AnyRow
-from ..output import Stop
+from ..failures import Stop
 
 # A node measures --max-windows in two ways, and both must fit. This is one window's cost in each.
 COST_OF_WINDOW = {"windows": 1, "rows": 10}

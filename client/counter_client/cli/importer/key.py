@@ -26,7 +26,8 @@ from ...problems import Problem
 from ...values import AnyRow, Receipt, Row
 from ..bulk.barriers import wait_for_copy
 from ..bulk.client import BulkClient
-from ..output import Stop, warn
+from ..failures import Stop
+from ..output import warn
 from .rejections import HOW_TO_CORRECT
 
 DEFAULT_TTL_S = 7 * 86_400

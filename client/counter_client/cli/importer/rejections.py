@@ -8,8 +8,8 @@ from typing import NoReturn
 
 from ...problems import Problem
 from ...values import AnyRow, Reason, Rejection
-from ..base import name_options
-from ..output import Stop, excerpt, is_terminal, warn
+from ..failures import Stop, name_options
+from ..output import excerpt, is_terminal, warn
 
 MAX_SHOWN_AT_TERMINAL = 20
 MAX_REASON_LENGTH = 600  # A reason may quote the row's name.

@@ -19,7 +19,8 @@ from ...errors import Refused
 from ...names import has_windows, is_unique
 from ...problems import Problem
 from ...values import AnyRow, Row
-from ..output import Stop, show_progress
+from ..failures import Stop
+from ..output import show_progress
 from .checking import Window, WindowFinder
 from .rejections import HOW_TO_SET, Rejections, describe_row, warn_of_rejections
 

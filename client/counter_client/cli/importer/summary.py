@@ -4,7 +4,8 @@ import enum
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ..output import Stop, excerpt, print_write_result, warn
+from ..failures import Stop
+from ..output import excerpt, print_write_result, warn
 from .rejections import Rejections, warn_of_each, warn_of_rejections
 
 ADDED_EARLIER = (

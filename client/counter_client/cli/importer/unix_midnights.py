@@ -20,7 +20,8 @@ from ...errors import Refused
 from ...problems import Problem
 from ...transport.messages import Request
 from ..csv_format.midnights import Midnights
-from ..output import Stop, warn
+from ..failures import Stop
+from ..output import warn
 
 PROBLEM = (
     "all starts of days, weeks or months are Unix times at midnight UTC,"

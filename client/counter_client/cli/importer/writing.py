@@ -15,7 +15,8 @@ from ...errors import Refused
 from ...problems import Problem
 from ...values import AnyRow, Row
 from ..bulk.client import BulkClient
-from ..output import Stop, excerpt
+from ..failures import Stop
+from ..output import excerpt
 from .key import ImportKey
 from .rejections import Rejections, describe_rejection, describe_row
 from .summary import Outcome, Summary

@@ -9,7 +9,7 @@ import pytest
 from counter_client import Row
 from counter_client.cli.csv_format.cells import parse_count
 from counter_client.cli.csv_format.reading import read_lines, read_table
-from counter_client.cli.output import Stop
+from counter_client.cli.failures import Stop
 
 ROWS = [Row("home@1d", "2026-12-03", 1200), Row("café@1d", "2026-12-04", 35)]
 
