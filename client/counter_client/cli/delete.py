@@ -16,10 +16,11 @@ from ..client import Counters
 from ..errors import CounterError, Refused
 from ..problems import Problem
 from ..values import Row, batches
-from .base import complete_name, main, strict_option
+from .base import complete_name, strict_option
 from .bulk.client import BatchResult, BulkClient
 from .bulk.runner import BulkCommand, Runner, Wording
 from .failures import Stop
+from .group import main
 from .output import excerpt, print_lines, print_write_result, show_progress, warn
 from .windows import respell_window
 

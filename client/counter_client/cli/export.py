@@ -6,8 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from ..client import Counters
-from .base import ReportCommand, by_option, main
+from .base import ReportCommand, by_option
 from .failures import ExitStatus, fail
+from .group import main
 from .output import print_bytes, show_progress, warn
 
 

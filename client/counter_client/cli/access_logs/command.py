@@ -20,9 +20,9 @@ import click
 
 from ...client import Counters
 from ...values import AnyRow, Row, batches
-from ..base import main
 from ..bulk.runner import BulkCommand, Runner, Wording
 from ..failures import Stop
+from ..group import main
 from ..output import discard_if_unwritable, print_counts, print_write_result, show_progress, warn
 from .files import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views

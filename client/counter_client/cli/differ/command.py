@@ -5,11 +5,11 @@ from typing import TextIO
 import click
 
 from ...names import is_unique
-from ..base import main
 from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.formatting import EXPORT_HEADER, format_row
 from ..csv_format.reading import Table
 from ..failures import Stop
+from ..group import main
 from ..output import excerpt, print_bytes, warn
 from .matching import RowKey, to_counts
 from .overlaps import find_overlap
