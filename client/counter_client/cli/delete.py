@@ -20,7 +20,6 @@ from .base import complete_name, strict_option
 from .bulk.client import BatchResult, BulkClient
 from .bulk.runner import BulkCommand, Runner, Wording
 from .failures import Stop
-from .group import main
 from .output import excerpt, print_lines, print_write_result, show_progress, warn
 from .windows import respell_window
 
@@ -29,7 +28,7 @@ DELETIONS_PER_BATCH = 100
 MAX_NAMES_SHOWN = 10
 
 
-@main.command(cls=BulkCommand, wording=Wording("delete", "Deleting", "deleted", "counters"))
+@click.command(cls=BulkCommand, wording=Wording("delete", "Deleting", "deleted", "counters"))
 @click.argument("name", required=False, shell_complete=complete_name)
 @click.option("--prefix", default="", help="Delete all counters with this prefix.")
 @click.option("--match", metavar="PATTERN", help="Delete all counters like 'views/*/casino*'.")

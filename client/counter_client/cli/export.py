@@ -5,14 +5,15 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+import click
+
 from ..client import Counters
 from .base import ReportCommand, by_option
 from .failures import ExitStatus, fail
-from .group import main
 from .output import print_bytes, show_progress, warn
 
 
-@main.command(cls=ReportCommand)
+@click.command(cls=ReportCommand)
 @by_option
 def export(counters: Counters, prefix: str, **options: Any) -> None:
     """Print counters as CSV, with a row for each window. If that fails, print nothing."""

@@ -1,4 +1,4 @@
-"""The `main` group, which prepares the process and then runs a subcommand."""
+"""The `main` group, which prepares the process, and then loads and runs a subcommand."""
 
 import contextlib
 import gc
@@ -7,8 +7,10 @@ import os
 import re
 import sys
 import traceback
+from collections.abc import Iterator, Mapping
+from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import click
 
@@ -19,6 +21,27 @@ from .output import BestEffortStream, WarningHandler, discard_if_unwritable
 GC_THRESHOLD = 100_000
 # A line in the token file of a node. That of a client has nothing but a token.
 NODE_TOKEN_LINE = re.compile(r"^[ \t]*(read|write|count)[ \t]+\S", re.MULTILINE)
+
+# The module and the function of each subcommand.
+SUBCOMMANDS = {
+    "batch": (".writes", "batch"),
+    "delete": (".delete", "delete"),
+    "diff": (".differ.command", "diff"),
+    "export": (".export", "export"),
+    "forget": (".status", "forget"),
+    "get": (".reads", "get"),
+    "history": (".reads", "history"),
+    "import": (".importer.command", "import_"),
+    "import-log": (".access_logs.command", "import_log"),
+    "incr": (".writes", "incr"),
+    "ls": (".reads", "ls"),
+    "move": (".mover.command", "move"),
+    "reset": (".writes", "reset"),
+    "status": (".status", "status"),
+    "sum": (".reads", "sum_"),
+    "top": (".reads", "top"),
+    "watch": (".reads", "watch"),
+}
 
 # The marker \b keeps click from rewrapping the paragraph that follows it.
 EPILOG = """\b
@@ -40,6 +63,24 @@ To complete commands and names with Tab, add this to ~/.bashrc, or with
 zsh_source to ~/.zshrc:
   eval "$(_COUNTER_COMPLETE=bash_source counter)"
 """
+
+
+class Subcommands(Mapping[str, click.Command]):
+    """The subcommands by name. Each is imported on demand, so that the command starts quickly."""
+
+    @override
+    def __getitem__(self, name: str) -> click.Command:
+        module, function = SUBCOMMANDS[name]
+        command: click.Command = getattr(import_module(module, __package__), function)
+        return command
+
+    @override
+    def __iter__(self) -> Iterator[str]:
+        return iter(SUBCOMMANDS)
+
+    @override
+    def __len__(self) -> int:
+        return len(SUBCOMMANDS)
 
 
 class MainGroup(click.Group):
@@ -69,7 +110,12 @@ class MainGroup(click.Group):
             fail(ExitStatus.REFUSED, problem, "nothing was changed; split it into smaller parts")
 
 
-@click.group(cls=MainGroup, epilog=EPILOG, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=MainGroup,
+    commands=Subcommands(),
+    epilog=EPILOG,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.option("--servers", metavar="URL,...", help="The nodes to connect to.")
 @click.version_option(__version__, message="counter %(version)s")
 def main(servers: str | None) -> None:

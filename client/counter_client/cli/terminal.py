@@ -1,7 +1,7 @@
 """Tables and progress bars for a person at a terminal, drawn with rich.
 
-Importing rich takes longer than most commands do, and scripts never need it. So only output.py and
-status.py import this module, inside a function, once they have found a terminal.
+Importing rich takes longer than most commands do, and scripts never need it. So this module is
+imported with `lazy`, and used only once a terminal has been found.
 
 Strangers choose the names of counters, so no text is ever parsed as rich's markup or emoji codes.
 """

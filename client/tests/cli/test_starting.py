@@ -6,6 +6,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from counter_client.cli.group import SUBCOMMANDS, main
 
 PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
 AS_SCRIPT = f"import pkgutil; pkgutil.resolve_name({PROJECT['scripts']['counter']!r})()"
@@ -33,3 +34,22 @@ def test_importing_the_command_without_a_package_raises(package):
     result = run_python(f"sys.modules[{package!r}] = None; import counter_client.cli")
     error = result.stderr.splitlines()[-1]
     assert error.startswith("ModuleNotFoundError") and package in error
+
+
+@pytest.mark.parametrize("subcommand, module", [("get", "reads"), ("incr", "writes")])
+def test_a_subcommand_loads_no_other_and_nothing_for_a_terminal(subcommand, module):
+    script = f"import atexit; atexit.register(lambda: print(*sys.modules)); {AS_MODULE}"
+    loaded = set(run_python(script, subcommand, "starting").stdout.split())
+    subcommands = {f"counter_client.cli{each}" for each, _function in SUBCOMMANDS.values()}
+    assert loaded & subcommands == {f"counter_client.cli.{module}"}
+    assert "rich" not in loaded
+
+
+@pytest.mark.parametrize("name", SUBCOMMANDS)
+def test_each_name_leads_to_its_subcommand(name):
+    assert main.commands[name].name == name
+
+
+def test_a_mistyped_subcommand_gets_a_suggestion(run):
+    status, _, errors = run("stauts")
+    assert (status, "Did you mean 'status'?" in errors) == (2, True)

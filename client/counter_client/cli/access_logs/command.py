@@ -22,7 +22,6 @@ from ...client import Counters
 from ...values import AnyRow, Row, batches
 from ..bulk.runner import BulkCommand, Runner, Wording
 from ..failures import Stop
-from ..group import main
 from ..output import discard_if_unwritable, print_counts, print_write_result, show_progress, warn
 from .files import read_logs
 from .tally import DailyCounts, LogTally, RetainedDays, list_most_common, total_views
@@ -42,7 +41,7 @@ OPTIONAL_KINDS = {
 HOW_TO_REPLACE = "days that have views are left as they are; to overwrite them, use --replace"
 
 
-@main.command(
+@click.command(
     "import-log", cls=BulkCommand, wording=Wording("import", "Importing", "imported", "days")
 )
 @click.argument("logs", nargs=-1, type=click.Path(exists=True, dir_okay=False, allow_dash=True))

@@ -9,13 +9,12 @@ from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.formatting import EXPORT_HEADER, format_row
 from ..csv_format.reading import Table
 from ..failures import Stop
-from ..group import main
 from ..output import excerpt, print_bytes, warn
 from .matching import RowKey, to_counts
 from .overlaps import find_overlap
 
 
-@main.command()
+@click.command()
 @click.argument("before", type=CSV_FILE)
 @click.argument("after", type=CSV_FILE)
 @click.option(
