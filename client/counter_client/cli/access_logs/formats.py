@@ -21,7 +21,8 @@ LOG_LINE = re.compile(
     rf'\[(?P<time>[^][]+)\] "(?P<request>{QUOTED})" (?P<status>\d{{3}}) \S+'
     rf'(?: "(?P<referrer>{QUOTED})" "(?P<agent>{QUOTED})"(?P<extra>.*))?'
 )
-TIME = re.compile(r"(\d\d?)/(\w{3})/(\d{4}):(\d\d:\d\d:\d\d) +(?:([+-]\d\d):?(\d\d)|Z)")
+# The hour 24 is invalid in a log, but fromisoformat() would read it as the next day.
+TIME = re.compile(r"(\d\d?)/(\w{3})/(\d{4}):((?!24)\d\d:\d\d:\d\d) +(?:([+-]\d\d):?(\d\d)|Z)")
 MONTHS = "jan feb mar apr may jun jul aug sep oct nov dec".split()
 # In a shared log, a virtual host such as "blog.example:443" may precede the client's address.
 VIRTUAL_HOST = re.compile(r"[\w.-]+:\d+|[\w.-]+\.[A-Za-z][\w-]*")
