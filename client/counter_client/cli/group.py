@@ -86,12 +86,14 @@ class Subcommands(Mapping[str, click.Command]):
 class MainGroup(click.Group):
     """A group that turns the errors of its subcommands into messages and exit statuses."""
 
+    @override
     def main(self, *args: Any, **kwargs: Any) -> Any:
         # The exit status must not depend on standard error, even after a usage error.
         stderr: Any = sys.stderr and BestEffortStream(sys.stderr)  # It is None after `2>&-`.
         with contextlib.redirect_stderr(stderr):
             return super().main(*args, **kwargs)
 
+    @override
     def invoke(self, ctx: click.Context) -> None:
         try:
             super().invoke(ctx)

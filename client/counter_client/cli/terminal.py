@@ -11,6 +11,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Self
 
 from rich import box, progress
 from rich.bar import Bar
@@ -99,7 +100,7 @@ class ProgressLine:
         self._lock = threading.Lock()  # guards the terminal's last line, and `_is_drawn`
         self._is_drawn = False
 
-    def __enter__(self) -> ProgressLine:
+    def __enter__(self) -> Self:
         self._thread.start()
         return self
 

@@ -22,7 +22,7 @@ import signal
 import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn, override
 
 import click
 
@@ -161,6 +161,7 @@ class BulkCommand(Command):
         super().__init__(*args, **kwargs)
         self.wording = wording
 
+    @override
     def run(self, ctx: click.Context) -> None:
         runner = ctx.params["runner"] = Runner(ctx.params.pop("counters"), self.wording)
         previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
