@@ -5,6 +5,8 @@ processes share a port, and it cannot send Ctrl-Break to another process.
 """
 
 import contextlib
+import re
+import shutil
 import signal
 import subprocess
 from pathlib import PureWindowsPath
@@ -45,10 +47,21 @@ def python():
         yield command
 
 
+@pytest.fixture(scope="module")
+def client_folder(tmp_path_factory):
+    """A copy of the client without the keyword `lazy`, which CI's Python for Windows lacks."""
+    folder = tmp_path_factory.mktemp("client")
+    shutil.copytree(PROGRAM.parent / "client" / "counter_client", folder / "counter_client")
+    for path in folder.rglob("*.py"):
+        source = path.read_text("utf-8")
+        path.write_text(re.sub("(?m)^lazy (?=from |import )", "", source), "utf-8")
+    return folder
+
+
 @pytest.fixture(autouse=True)
-def import_path(monkeypatch):
+def import_path(monkeypatch, client_folder):
     """Let Python for Windows find the server and the client."""
-    folders = map(to_windows_path, [PROGRAM.parent, PROGRAM.parent / "client"])
+    folders = map(to_windows_path, [PROGRAM.parent, client_folder])
     monkeypatch.setenv("PYTHONPATH", ";".join(map(str, folders)))
 
 
