@@ -15,7 +15,7 @@ import click
 from ..client import Counters
 from ..errors import CounterError, Refused
 from ..problems import Problem
-from ..values import Row, batches
+from ..values import AnyRow, Row, batches
 from .base import complete_name, strict_option
 from .bulk.client import BatchResult, BulkClient
 from .bulk.runner import BulkCommand, Runner, Wording
@@ -138,7 +138,7 @@ def delete_if_empty(runner: Runner, names: list[str], *, strict: bool) -> list[s
     return spared
 
 
-def list_spared(send: Callable[[list[Row]], BatchResult], batch: list[Row]) -> list[str]:
+def list_spared(send: Callable[[list[AnyRow]], BatchResult], batch: list[AnyRow]) -> list[str]:
     """Send a batch, and return the names that have counts. Any other rejection raises `Refused`."""
     try:
         rejected = send(batch).rejected
@@ -155,7 +155,7 @@ def list_spared(send: Callable[[list[Row]], BatchResult], batch: list[Row]) -> l
     return [row.name for row, _reason in rejected]
 
 
-def split_names(names: list[str]) -> list[list[Row]]:
+def split_names(names: list[str]) -> list[list[AnyRow]]:
     return list(batches((Row(name, None, 0) for name in names), DELETIONS_PER_BATCH))
 
 

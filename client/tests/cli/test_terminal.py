@@ -145,9 +145,10 @@ def test_a_listing_that_is_too_long_for_a_table_is_complete(show, counters, monk
 def test_status_has_a_row_for_each_member_but_asks_only_listed_nodes(show, scripted_node):
     unlisted = scripted_node()
     address = str(unlisted).removeprefix("http://")
-    peer = {"version": "1", "unconfirmed": 0, "silent_s": 0}
+    peer = {"version": "1", "in_sync": False, "silent_s": 0}
     peers = [
-        peer | {"id": "b", "address": address, "state": "active", "reachable": True},
+        peer
+        | {"id": "b", "address": address, "state": "active", "reachable": True, "in_sync": True},
         peer | {"id": "c", "address": "gone:8080", "state": "dead", "reachable": False},
     ]
     own = {"id": "a", "version": "1", "data": None, "problems": [], "notices": []}
