@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from counter_client import Meter, Recorded
+from counter_client import Event, EventsRefused, Meter, Recorded, Refused
 
 NOW = datetime.now(UTC)
 LAST_DAY = NOW.replace(day=1, hour=12) - timedelta(days=1)  # of last month
@@ -82,3 +82,15 @@ def test_a_late_event_with_thresholds_succeeds_after_a_change_of_period(meter):
     meter("1mo").record(1, "acme", 900, time=NOW, at=LAST_DAY)
     result = meter("1d").record(2, "acme", 5, time=NOW, at=LAST_DAY, cost=7, thresholds=[1000])
     assert result == Recorded(total=5, balance=-7, crossed=[])
+
+
+def test_a_time_that_spans_several_periods_gets_advice_that_suits_a_meter(meter):
+    """The node also advises `from` and `to`, which a meter lacks."""
+    weekly = meter("1w")
+    advice = "spans several windows of 1w; give an exact time$"
+    with pytest.raises(Refused, match=advice):
+        weekly.usage(at=LAST_MONTH)
+    with pytest.raises(Refused, match=advice):
+        weekly.record(1, "acme", 5, time=NOW, at=LAST_MONTH)
+    with pytest.raises(EventsRefused, match=advice):
+        weekly.record_many([Event(1, "acme", 5, time=NOW, at=LAST_MONTH)])
