@@ -23,7 +23,7 @@ include the `author`, the id of the row's writer, which gives each writer a sepa
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from counter.crdt.blocks import Amounts, block_of, pack
 from counter.model.retention import Scope
@@ -106,7 +106,7 @@ class Duplicates:
     numbers: Sequence[int]  # seq, window, amount, seq, window, amount, ...
 
     @classmethod
-    def pack(cls, duplicates: Iterable[Duplicate]) -> Duplicates:
+    def pack(cls, duplicates: Iterable[Duplicate]) -> Self:
         return cls(pack([number for duplicate in duplicates for number in duplicate]))
 
     def __iter__(self) -> Iterator[Duplicate]:

@@ -11,8 +11,8 @@ old file was deleted, but not if it was renamed. It therefore also logs how the 
 
 import logging
 import os
-import stat
 from collections.abc import Callable
+from pathlib import Path
 
 from counter.errors import ConfigError
 from counter.node.node import Node
@@ -44,7 +44,7 @@ def reload_files(node: Node, load_certificate: Callable[[], None]) -> None:
             reload()
             reloaded.append(option)
         except ConfigError as error:
-            if any(map(_is_pipe, paths)):
+            if any(Path(path).is_fifo() for path in paths):
                 # A pipe, as from --secret-file <(...), is empty after its first read.
                 log.warning("cannot reload from a pipe: %s; to change it, restart the node", error)
             else:
@@ -60,13 +60,6 @@ def reload_files(node: Node, load_certificate: Callable[[], None]) -> None:
         log.info("tokens: added=%d removed=%d", len(tokens - old_tokens), len(old_tokens - tokens))
     if reloaded and not failed:
         log.info("reloaded: options=%s", ",".join(reloaded))
-
-
-def _is_pipe(path: str) -> bool:
-    try:
-        return stat.S_ISFIFO(os.stat(path).st_mode)
-    except OSError:  # For example, the node may not enter the file's folder.
-        return False
 
 
 def _is_stale_mount(path: str) -> bool:

@@ -5,6 +5,7 @@ import logging
 import math
 import re
 from datetime import UTC, datetime
+from typing import override
 
 from counter.process.clock import Clock
 
@@ -26,6 +27,7 @@ def configure(level: str, format: str) -> None:
 class TextFormatter(logging.Formatter):
     """Formats a message as one line. Line breaks are escaped, so callers cannot forge a line."""
 
+    @override
     def formatMessage(self, record: logging.LogRecord) -> str:
         message = CONTROL_CHARACTER.sub(_escape, record.message)
         return f"{_format_timestamp(record)} {record.levelname} {record.name}: {message}"
@@ -34,6 +36,7 @@ class TextFormatter(logging.Formatter):
 class JsonFormatter(logging.Formatter):
     """Formats a message, including any traceback, as one JSON object."""
 
+    @override
     def format(self, record: logging.LogRecord) -> str:
         fields = {
             "time": _format_timestamp(record),
