@@ -4,7 +4,7 @@ import re
 
 import pytest
 from counter_client import Counters
-from counter_client.buffer import time_bucket
+from counter_client.buffer.sums import time_bucket
 
 from counter.model.kinds import KIND_BY_TAG
 from tests.helpers import (
