@@ -22,7 +22,8 @@ ERASE_LINE = "\r\x1b[2K"
 SLOW_COMMAND = """
 import sys
 from counter_client import cli
-cli.bulk.client.BulkClient.send_batch = lambda *_, **__: sys.stdin.read()
+from counter_client.cli.bulk.client import BulkClient
+BulkClient.send_batch = lambda *_, **__: sys.stdin.read()
 cli.main()
 """
 
