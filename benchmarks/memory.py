@@ -1,15 +1,25 @@
 """Measures the growth of a server's resident memory, beside Redis."""
 
-import http.client
+import itertools
+import ssl
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
 from contextlib import ExitStack, closing
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
+from http.client import HTTPConnection, HTTPSConnection
 
-from loads import PLAIN_NAME, WINDOWED_NAME, Table, redis_server, write, wrk
-from processes import HOST, run_cluster, synchronize
+import requests
+from loads import MAX_BATCH_SIZE, PLAIN_NAME, WINDOWED_NAME, Table, redis_server, write, wrk
+from processes import HOST, ROOT, Server, run_cluster, synchronize
 from redis import Redis
 
 COUNTERS = 50_000
 KEYS = 30_000
+MEMBERS = 400_000
+MEMBERS_PER_COUNTER = 5000
 CONNECTIONS = 500
 WINDOWS = 100_000
 AMOUNT = 300  # CPython shares the integers up to 256, which would hide their cost
@@ -44,7 +54,9 @@ def measure_others() -> Table:
         "Counter, one writer": node_growth(today, COUNTERS, writers=1) / COUNTERS,
         "Counter, three writers": node_growth(today, COUNTERS, writers=3) / COUNTERS,
         "Idempotency key": bytes_per_key(),
+        "Member of a unique counter": bytes_per_member(),
         "Connection": bytes_per_connection(),
+        "Connection with TLS": bytes_per_tls_connection(),
     }
     return {name: {"Bytes": round(size)} for name, size in sizes.items()}
 
@@ -76,14 +88,47 @@ def bytes_per_key() -> float:
         return (node.resident_bytes() - before) / keys
 
 
-def bytes_per_connection() -> float:
-    """Return a node's growth per connection that stays open after a request."""
-    with run_cluster(1) as [node], ExitStack() as stack:
+def bytes_per_member() -> float:
+    """Return a node's growth per member, in unique counters that are small enough to be exact."""
+    with run_cluster(1) as [node]:
         before = node.resident_bytes()
-        for _ in range(CONNECTIONS):
-            connection = stack.enter_context(closing(http.client.HTTPConnection(HOST, node.port)))
+        for batch in itertools.batched(range(MEMBERS), MAX_BATCH_SIZE, strict=True):
+            members = {f"users/{batch[0] // MEMBERS_PER_COUNTER}@1d:unique": list(map(str, batch))}
+            requests.post(f"{node.url}/increments", json=members).raise_for_status()
+        return (node.resident_bytes() - before) / MEMBERS
+
+
+def bytes_per_connection() -> float:
+    with run_cluster(1) as [node]:
+        return growth_per_connection(node, partial(HTTPConnection, HOST, node.port))
+
+
+def bytes_per_tls_connection() -> float:
+    with tempfile.TemporaryDirectory() as folder:
+        for arguments in ["authority"], ["node", "DNS:localhost"]:
+            command = [ROOT / "deploy/certificates", *arguments]
+            subprocess.run(command, cwd=folder, check=True, capture_output=True)
+        options = [f"--tls-cert={folder}/node.crt", f"--tls-key={folder}/node.key"]
+        options.append(f"--tls-ca={folder}/ca.crt")
+        context = ssl.create_default_context(cafile=f"{folder}/ca.crt")
+        with Server([sys.executable, "counter_server.py", *options]) as node:
+            connect = partial(HTTPSConnection, "localhost", node.port, context=context)
+            return growth_per_connection(node, connect)
+
+
+def growth_per_connection(node: Server, connect: Callable[[], HTTPConnection]) -> float:
+    """Return a node's growth per connection that stays open after a request."""
+    with ExitStack() as stack:
+
+        def open_connection() -> None:
+            connection = stack.enter_context(closing(connect()))
             connection.request("POST", "/increment")
             connection.getresponse().read()
+
+        open_connection()  # Whatever the node allocates only once should not count.
+        before = node.resident_bytes()
+        for _ in range(CONNECTIONS):
+            open_connection()
         return (node.resident_bytes() - before) / CONNECTIONS
 
 
