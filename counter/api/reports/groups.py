@@ -85,8 +85,3 @@ def group_by_suffix(counter: str) -> str:
     """Map a name such as orders@1mo to the group *@1mo. GET /sum adds up its matches this way."""
     _, at_sign, suffix = counter.partition("@")
     return f"*{at_sign}{suffix}"
-
-
-def group_by_name(counter: str) -> str:
-    """Put each counter in a group of its own."""
-    return counter

@@ -9,6 +9,7 @@ Retentions that differ are no reason to fail, since the older windows may have n
 """
 
 from collections.abc import Iterator
+from itertools import batched
 
 from counter.api.reports.report import Report
 from counter.api.reports.time_ranges import FixedPeriod, TimeRange, split_by_retention
@@ -43,8 +44,7 @@ def _find_candidates(report: Report, period: FixedPeriod, matches: list[str]) ->
     for retention, counters in split_by_retention(report, period.suffix, matches):
         if retention < len(period.windows):  # The period also has the current window.
             continue
-        for offset in report.pace(range(0, len(counters), report.chunk_size)):
-            chunk = counters[offset : offset + report.chunk_size]
+        for chunk in report.pace(batched(counters, report.chunk_size, strict=False)):
             with report.store.snapshots.view() as view:
                 written = list(view.select_written_before(chunk, period.windows.start))
             yield from written

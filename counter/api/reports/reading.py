@@ -7,24 +7,26 @@ checks that no window has expired (time_ranges.py). It then adds up the copies w
 import sys
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
-from functools import reduce
-from itertools import chain, groupby, islice
+from functools import partial, reduce
+from itertools import batched, chain, groupby, islice
 
 from counter.api.reports import older_counts, time_ranges
-from counter.api.reports.groups import GroupOf, group_by_name, group_by_suffix
+from counter.api.reports.groups import GroupOf, group_by_suffix
 from counter.api.reports.report import Report
-from counter.api.reports.scanner import Scanner, find_all_matches
-from counter.api.reports.time_ranges import TimeRange, require_one_suffix
-from counter.store.snapshots import Snapshot, View
+from counter.api.reports.scanner import Chunk, find_all_matches, list_chunks, scan_chunks
+from counter.api.reports.time_ranges import FixedPeriod, TimeRange, require_one_suffix
+from counter.store.snapshots import Snapshot
 
 NO_LIMIT = sys.maxsize
 NAMES_PER_EXPORT_CHUNK = 250  # Small chunks hold less memory for a client that stops reading.
 # Sums and groups are copied in *parts*: snapshots that each combine up to this many counters. Small
 # parts let a report yield to writes often, since it can pause only between snapshots.
 COUNTERS_PER_PART = 50
-Parts = list[Snapshot]
+
+Subset = tuple[str, list[str]]  # The name for a snapshot, and the counters that will share it.
+Split = Callable[[list[str]], Iterable[Subset]]
 Copy = tuple[list[str], Snapshot]  # Some counters, and the snapshot that they share.
 Total = tuple[str, int]  # A name, and its current count or its total over the report's period.
 
@@ -45,9 +47,7 @@ def read_listing(report: Report, start: str = "", limit: int = NO_LIMIT) -> Iter
     time_range = time_ranges.scan_and_choose(report, start, limit)
     if time_range is None:
         return []
-    # A snapshot for each counter would cost more than adding up its amounts, so a chunk's counters
-    # share one snapshot for each suffix.
-    chunks = _copy_counters(report, time_range, group_by_suffix, start, limit)
+    chunks = _copy_chunks(report, time_range, scan_chunks(report, start), _split_by_suffix, limit)
     return chain.from_iterable(_list_totals(report, copies) for copies in chunks)
 
 
@@ -65,8 +65,8 @@ def read_export(report: Report, matches: list[str]) -> Iterable[Snapshot]:
     older_counts.require_none(report, time_range, matches)
     if group_of := report.criteria.group_of:
         return _read_groups(report, time_range, group_of, matches, start="")
-    chunks = _copy_counters(report, time_range, group_by_name, start="", limit=NO_LIMIT)
-    return report.pace(snapshot for copies in chunks for _, snapshot in copies)
+    chunks = _copy_chunks(report, time_range, scan_chunks(report), _split_singly)
+    return report.pace(_snapshots_of(chunks))
 
 
 def read_sum(report: Report) -> Snapshot | None:
@@ -75,50 +75,73 @@ def read_sum(report: Report) -> Snapshot | None:
     if time_range is None:
         return None
 
+    split = partial(_split_into_parts, group_by_suffix)
     whole: Snapshot | None = None
     suffixes = set()
-    for parts in _scan_parts(report, time_range, group_by_suffix):
-        if not parts:
+    for copies in _copy_chunks(report, time_range, scan_chunks(report), split):
+        if not copies:
             continue
-        suffixes |= {part.suffix for part in parts}
+        suffixes |= {part.suffix for _, part in copies}
         require_one_suffix(suffixes)
-        for part in report.pace(parts):
+        for _, part in report.pace(copies):
             whole = part if whole is None else whole.add(part)
+
+    if whole is None and isinstance(time_range, FixedPeriod):
+        # All matches were idle in the period, but their sum still lists its windows.
+        with report.store.snapshots.view() as view:
+            return time_range.copy(view, f"*@{time_range.suffix.text}", [])
     return whole
 
 
-def _check_older_counts(report: Report, time_range: TimeRange, chunk: list[str]) -> None:
-    if not report.is_export:  # An export has checked all of its matches before its first byte.
-        older_counts.require_none(report, time_range, chunk)
+def _copy_chunks(
+    report: Report,
+    time_range: TimeRange,
+    chunks: Iterable[Chunk],
+    split: Split,
+    limit: int = NO_LIMIT,
+) -> Iterator[list[Copy]]:
+    """Yield the copies of each chunk, once they have passed the checks. All reports read this way.
+
+    Args:
+        time_range: Selects the matches that are *included*, and the windows to copy.
+        chunks: The report's matches.
+        split: Decides which of a chunk's included counters share a snapshot.
+        limit: Stop after this many included counters.
+    """
+    remaining = limit
+    for chunk in chunks:
+        with chunk as (view, matches):
+            included = list(islice(time_range.select(view, matches), remaining))
+            remaining -= len(included)
+            if remaining == 0:  # The other matches belong to the next page.
+                matches = matches[: matches.index(included[-1]) + 1]
+            copies = [(each, time_range.copy(view, name, each)) for name, each in split(included)]
+            time_range.check(matches)
+
+        if not report.is_export:  # An export has checked all of its matches before its first byte.
+            older_counts.require_none(report, time_range, matches)
+        yield copies
+        if remaining == 0:
+            return
+
+
+def _snapshots_of(chunks: Iterable[list[Copy]]) -> Iterator[Snapshot]:
+    return (snapshot for copies in chunks for _, snapshot in copies)
 
 
 # Single counters
 
 
-def _copy_counters(
-    report: Report, time_range: TimeRange, group_of: GroupOf, start: str, limit: int
-) -> Iterator[list[Copy]]:
-    """Copy the first `limit` included counters from `start` on, and yield each chunk's copies.
+def _split_singly(counters: list[str]) -> Iterable[Subset]:
+    return ((counter, [counter]) for counter in counters)
 
-    Within a chunk, the counters to which `group_of` gives the same name share one snapshot.
-    """
-    scanner = Scanner(report, start)
-    remaining = limit
-    while scanner.has_more and remaining > 0:
-        with scanner.next_chunk() as (view, names):
-            matches = list(report.criteria.select(names))
-            included = list(islice(time_range.select(view, matches), remaining))
-            remaining -= len(included)
-            if remaining == 0:  # The other matches belong to the next page.
-                del matches[matches.index(included[-1]) + 1 :]
 
-            groups = defaultdict(list)
-            for counter in included:
-                groups[group_of(counter)].append(counter)
-            copies = [(each, time_range.copy(view, name, each)) for name, each in groups.items()]
-            time_range.check(matches)
-        _check_older_counts(report, time_range, matches)
-        yield copies
+def _split_by_suffix(counters: list[str]) -> Iterable[Subset]:
+    """Use one snapshot per suffix, since one per counter would cost more than adding it up."""
+    by_suffix = defaultdict(list)
+    for counter in counters:
+        by_suffix[group_by_suffix(counter)].append(counter)
+    return by_suffix.items()
 
 
 def _list_totals(report: Report, copies: list[Copy]) -> list[Total]:
@@ -132,66 +155,35 @@ def _list_totals(report: Report, copies: list[Copy]) -> list[Total]:
 # Sums and groups
 
 
+def _split_into_parts(group_of: GroupOf, counters: list[str]) -> Iterable[Subset]:
+    """Yield the counters of each part, with the name of their group."""
+    for name, members in groupby(counters, key=group_of):
+        for part in batched(members, COUNTERS_PER_PART, strict=False):
+            yield name, list(part)
+
+
 def _read_groups(
     report: Report, time_range: TimeRange, group_of: GroupOf, matches: list[str], start: str
 ) -> Iterator[Snapshot]:
     """Yield the sum of each group, in name order from `start` on."""
-    if len(matches) > report.chunk_size:
-        parts = _copy_groups_in_chunks(report, time_range, group_of, matches, start)
-    else:
-        parts = _copy_groups_at_once(report, time_range, group_of)
-
+    parts = _copy_in_group_order(report, time_range, group_of, matches, start)
     for name, parts_of_group in groupby(report.pace(parts), key=lambda part: part.counter):
-        group = reduce(Snapshot.add, parts_of_group)
-        if group.counter_count > 0 and name >= start:
-            yield group
+        if name >= start:
+            yield reduce(Snapshot.add, parts_of_group)
 
 
-def _copy_groups_in_chunks(
+def _copy_in_group_order(
     report: Report, time_range: TimeRange, group_of: GroupOf, matches: list[str], start: str
 ) -> Iterable[Snapshot]:
-    """Yield the parts of a large report in group order, holding one chunk of copies at a time."""
+    """Return the parts of the groups, sorted by group. Some may precede `start`."""
+    split = partial(_split_into_parts, group_of)
+    if len(matches) <= report.chunk_size:
+        # A small report must be atomic, but a batch write may have created a counter since the
+        # matches were listed. So scan the names again while copying.
+        parts = _snapshots_of(_copy_chunks(report, time_range, scan_chunks(report), split))
+        return sorted(parts, key=lambda part: part.counter)
+
+    # A large report sorts the names instead, so that it holds only one chunk of copies at a time.
     matches = sorted(matches, key=group_of)
-    first = bisect_left(matches, start, key=group_of)
-    for offset in range(first, len(matches), report.chunk_size):
-        chunk = matches[offset : offset + report.chunk_size]
-        report.pause_or_abort()
-        with report.store.snapshots.view() as view:
-            parts = _copy_parts(view, time_range, group_of, chunk)
-        _check_older_counts(report, time_range, chunk)
-        yield from parts
-
-
-def _copy_groups_at_once(
-    report: Report, time_range: TimeRange, group_of: GroupOf
-) -> Iterable[Snapshot]:
-    """Return the parts of a small report in group order.
-
-    A small report must be atomic, but a batch write may have created a counter since the matches
-    were listed. So this scans the names again while it copies.
-    """
-    parts = chain.from_iterable(_scan_parts(report, time_range, group_of))
-    return sorted(parts, key=lambda part: part.counter)
-
-
-def _scan_parts(report: Report, time_range: TimeRange, group_of: GroupOf) -> Iterator[Parts]:
-    """Yield the parts of each chunk of a new scan."""
-    scanner = Scanner(report)
-    while scanner.has_more:
-        with scanner.next_chunk() as (view, names):
-            matches = list(report.criteria.select(names))
-            parts = _copy_parts(view, time_range, group_of, matches)
-        _check_older_counts(report, time_range, matches)
-        yield parts
-
-
-def _copy_parts(view: View, time_range: TimeRange, group_of: GroupOf, counters: list[str]) -> Parts:
-    """Copy and check one chunk of matches. Each part is named after its group."""
-    parts = []
-    for name, members in groupby(time_range.select(view, counters), key=group_of):
-        while part := list(islice(members, COUNTERS_PER_PART)):
-            parts.append(time_range.copy(view, name, part))
-    if counters and not parts:  # Even a sum of idle counters lists its windows.
-        parts.append(time_range.copy(view, group_of(counters[0]), []))
-    time_range.check(counters)
-    return parts
+    del matches[: bisect_left(matches, start, key=group_of)]
+    return _snapshots_of(_copy_chunks(report, time_range, list_chunks(report, matches), split))

@@ -6,11 +6,14 @@ them. Each chunk is read atomically, but a report of several chunks may see part
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
-from itertools import islice
+from contextlib import AbstractContextManager, contextmanager
+from itertools import batched, islice
 
 from counter.api.reports.report import Report
 from counter.store.snapshots import View
+
+# Entering a chunk takes the store's lock, and provides a view of the store and the chunk's matches.
+Chunk = AbstractContextManager[tuple[View, list[str]]]
 
 
 class Scanner:
@@ -39,6 +42,32 @@ class Scanner:
             yield view, islice(names, report.chunk_size)
             self._cursor = next(names, "")
             self.has_more = bool(self._cursor)
+
+
+def scan_chunks(report: Report, start: str = "") -> Iterator[Chunk]:
+    """Yield the chunks of a new scan from `start` on. Enter each before asking for the next."""
+    scanner = Scanner(report, start)
+
+    @contextmanager
+    def lock_and_match() -> Iterator[tuple[View, list[str]]]:
+        with scanner.next_chunk() as (view, names):
+            yield view, list(report.criteria.select(names))
+
+    while scanner.has_more:
+        yield lock_and_match()
+
+
+def list_chunks(report: Report, matches: list[str]) -> Iterator[Chunk]:
+    """Yield the chunks of matches that an earlier scan has found, in the given order."""
+
+    @contextmanager
+    def lock(chunk: list[str]) -> Iterator[tuple[View, list[str]]]:
+        report.pause_or_abort()
+        with report.store.snapshots.view() as view:
+            yield view, chunk
+
+    for chunk in batched(matches, report.chunk_size, strict=False):
+        yield lock(list(chunk))
 
 
 def find_all_matches(report: Report) -> list[str]:
