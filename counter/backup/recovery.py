@@ -75,7 +75,10 @@ def back_up(config: Config, destination: str) -> bool:
     warnings = list_warnings(meta, is_in_use=is_in_use, now=started_at)
     _say(f"backed up the counts that were saved at {_format_time(meta)}")
     if warnings:
-        _say("keep this backup, but make another once `counter status` passes")
+        _say(
+            "keep this backup, but make another once GET /peers shows every peer in sync,"
+            " or `counter status` passes"
+        )
         _say(f"the backup is usable, but may lack writes: {'; '.join(warnings)}")
     return not warnings
 
