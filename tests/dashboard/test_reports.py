@@ -113,8 +113,16 @@ def test_one_window_is_set_after_a_confirmation(page, site, axe):
     assert site.count("views/home@1d?at=2026-12-09") == 1000
 
 
-@pytest.mark.parametrize("text", ["12,50", "0,125", "1234,567"])
-def test_decimal_comma_is_refused(page, node, text):
+def test_spaces_around_a_new_value_are_ignored(page, node):
+    page.open(node)
+    page.click(".set")
+    page.find("dialog input").send_keys(" -1,250\N{NO-BREAK SPACE}")
+    page.click(".confirm")
+    page.wait_for_total(-1250)
+
+
+@pytest.mark.parametrize("text", ["12,50", "0,125", "1234,567", "12 50", " "])
+def test_text_that_is_not_one_whole_number_is_refused(page, node, text):
     page.open(node)
     page.click(".set")
     page.find("dialog input").send_keys(text)
