@@ -19,7 +19,7 @@ const OVERFLOW_NAME = "(other)";
 
 /** Return the title of a report, such as "views" or, for a rate limit, "requests per hour". */
 export function formatTitle({group, isRateLimit}) {
-  return isRateLimit ? `${group.title} per ${group.width.noun}` : group.title;
+  return group.addSearchTo(isRateLimit ? `${group.title} per ${group.width.noun}` : group.title);
 }
 
 /** Return the tile that represents a report in the overview. */
@@ -172,7 +172,7 @@ function describeComparison({before, after}, total) {
 // The list of a group's largest counters.
 
 function createListHeading(group) {
-  return styled("div", "heading", create("h3", {}, `Top in ${group.title}`));
+  return styled("div", "heading", create("h3", {}, group.addSearchTo(`Top in ${group.title}`)));
 }
 
 function createRows({group, rows}, by = "") {

@@ -2,6 +2,7 @@
 
 import time
 from datetime import UTC, datetime
+from urllib.parse import quote
 
 import pytest
 from counter_client import Counters, Meter, escape_name
@@ -87,11 +88,12 @@ def test_model_is_shown_as_it_was_written(page, node):
     [
         ("ann@example.org", "ann@example.org"),
         ("ann@example.org", "tokens/ann@"),
-        ("ann@example.org", "tokens/ann@example.org/*@1mo"),
+        ("ann@example.org", "tokens/ann@example.org/large@1mo"),
+        ("ann@example.org", "tokens/ann%40example.org/*@1mo"),
         ("ann@3m.example", "ann@3m.example"),
     ],
 )
 def test_filter_finds_a_customer_by_email_address(page, node, customer, typed):
     node.post("/increments", json={escape_name(f"tokens/{customer}/large") + "@1mo": 7})
-    page.open(node, f"filter={typed}")
+    page.open(node, f"filter={quote(typed)}")
     assert page.read_all(".total") == ["7"]

@@ -67,19 +67,31 @@ def test_limited_token_sees_and_downloads_its_prefix(page, node):
     ]
 
 
-@pytest.mark.parametrize("typed", ["orders", "c", "shop/c"])
+@pytest.mark.parametrize("typed", ["orders", "c", "shop/c", "other/"])
 def test_filter_without_a_readable_match_is_a_plain_miss(page, node, typed):
     sign_in(page, node, "shop", f"filter={typed}")
-    assert page.read(".message") == f"No name starts with “{typed}”."
+    assert page.read(".message") == f"No name matches “{typed}”."
     page.click("#cluster")
     wait_until(lambda: page.read_totals() == {"shop": "3"})
 
 
 def test_filter_finds_an_escaped_prefix_as_it_is_shown(page, node):
     sign_in(page, node, "barista", "filter=café/")
-    page.wait_for(".message", "No name starts with")
+    page.wait_for(".message", "No name matches")
     node.post("/increments", json={"caf%C3%A9/cups": 7})
     wait_until(lambda: page.read_all(".total") == ["7"])
+
+
+def test_pattern_outside_the_prefix_is_a_plain_miss(page, node):
+    sign_in(page, node, "shop", "filter=orders*")
+    assert page.read(".message").startswith("No name matches “orders*”.")
+
+
+@pytest.mark.parametrize("typed", ["gpt", "acme/", "/gpt", "tokens/", "tokens/*/gpt"])
+def test_filter_finds_only_the_tenants_counters(page, node, typed):
+    node.post("/increments", json={"tokens/acme/gpt@1mo": 5, "tokens/zeta/gpt@1mo": 70})
+    sign_in(page, node, "tenant", f"filter={typed}")
+    assert page.read(".total") == "5"
 
 
 def test_link_outside_the_prefix_is_not_shown_as_zero(page, node):

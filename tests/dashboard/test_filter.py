@@ -1,0 +1,270 @@
+"""The dashboard's filter, whose text is a pattern, a prefix or a search."""
+
+from urllib.parse import parse_qs, quote, urlsplit
+
+import pytest
+
+from tests.helpers import wait_until
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture
+def site(noon, node):
+    """A node whose counts are powers of two, so that a total tells which counters it covers."""
+    counts = {
+        "views/pricing@1d": 1,
+        "views/docs/Pricing@1d": 2,
+        "views/docs/install@1d": 4,
+        "views/about@1d": 8,
+        "old-views/docs/install@1d": 16,
+        "pricing-clicks": 32,
+        "visits@1d": 64,
+        "a*b": 128,
+    }
+    node.post("/increments", json=counts).raise_for_status()
+    return node
+
+
+def list_queries(page):
+    """Return the parameters of each request for a listing or a sum."""
+    urls = page.browser.execute_script("return performance.getEntries().map(each => each.name)")
+    reports = [url for url in map(urlsplit, urls) if url.path in ("/counts", "/sum")]
+    return [parse_qs(url.query) for url in reports]
+
+
+# What the text finds.
+
+
+@pytest.mark.parametrize(
+    "typed, totals",
+    [
+        ("pricing", {"views with “pricing”": "3", "pricing-clicks": "32"}),
+        ("Pricing", {"views with “Pricing”": "3", "pricing-clicks": "32"}),
+        ("/pricing", {"views with “/pricing”": "3"}),
+        ("/", {"views with “/”": "15", "old-views with “/”": "16"}),
+        ("docs/", {"views with “docs/”": "6", "old-views with “docs/”": "16"}),
+        ("visits@1", {"visits": "64"}),
+        ("a*b", {"a*b": "128"}),
+    ],
+)
+def test_filter_finds_any_part_of_a_name(page, site, typed, totals):
+    page.open(site, f"filter={quote(typed)}")
+    assert page.read_totals() == totals
+
+
+@pytest.mark.parametrize(
+    "typed, totals",
+    [
+        ("views/docs/", {"views/docs": "6"}),
+        ("views/p", {"views/p*": "1"}),
+        ("views/pricing@1", {"views/pricing": "1"}),
+        ("views/pricing@24h", {"views/pricing": "1"}),
+        ("views*", {"views": "15"}),
+        ("views/*/inst", {"views/*/inst*": "4"}),
+        ("*/docs/*@1d", {"views/docs": "6", "old-views/docs": "16"}),
+    ],
+)
+def test_prefix_or_pattern_selects_from_the_start_without_a_search(page, site, typed, totals):
+    page.open(site, f"filter={quote(typed)}")
+    assert page.read_totals() == totals
+    assert {"search" in query for query in list_queries(page)} == {False}
+
+
+@pytest.mark.parametrize(
+    "name, typed",
+    [
+        ("caf%C3%A9", "café"),
+        ("views/caf%C3%A9/menu@1d", "café/m"),
+        ("views/site:docs/caf%C3%A9%20noir@1d", "site:docs/café n"),
+        ("search/rock%20%26%20roll%21", "rock & roll!"),
+        ("search/a%2Cb%20(c)", "a,b (c)"),
+        ("campaigns/50%25 für alle@1d", "50% für"),
+        ("campaigns/50%25@1d", "50%"),
+        ("tokens/acme/openai%2Fgpt-4o@1mo", "acme/openai/gpt"),
+        ("tokens/ann%40eu%2Fwest/large@1mo", "tokens/ann@eu/west/large"),
+        ("views/caf%C3%A9@1d", "caf%C3%A9"),
+        ("views/docs/react%4018@1d", "docs/react@18"),
+        ("views/cafe\N{COMBINING ACUTE ACCENT}@1d", "CAFÉ"),
+    ],
+)
+def test_filter_finds_an_escaped_name_as_it_is_shown(page, node, name, typed):
+    node.post("/increments", json={name: 7, "views/cafeteria@1d": 1})
+    page.open(node, f"filter={quote(typed)}")
+    assert page.read_all(".total") == ["7"]
+
+
+def test_filter_finds_both_of_two_names_that_look_the_same(page, node):
+    node.post("/increments", json={"café": 1, "caf%C3%A9": 2})
+    page.open(node, "filter=café")
+    assert page.read_all(".total") == ["2", "1"]
+
+
+@pytest.mark.parametrize("typed", ["é" * 200, "a/" * 100, "a/../b", "a/b@c"], ids=lambda t: t[:6])
+def test_text_that_no_name_could_start_with_is_a_plain_miss(page, node, typed):
+    page.open(node, f"filter={typed}")
+    assert page.read(".message") == f"No name matches “{typed}”."
+
+
+@pytest.mark.parametrize("typed", ["install*", "*install"], ids=["valid", "invalid"])
+def test_pattern_without_a_match_advises_a_search(page, site, typed):
+    page.open(site, f"filter={typed}")
+    advice = "To search within names, leave out the *."
+    assert page.read(".message") == f"No name matches “{typed}”. {advice}"
+
+
+def test_filter_without_a_match_polls_only_its_text(page, node):
+    typed = "blog/2026/01/né x"
+    prefix = {"prefix": [typed], "limit": ["24"], "by": ["1"]}
+    search = {"search": [typed], "limit": ["24"], "by": ["1"]}
+    page.open(node, f"filter={quote(typed)}")
+    wait_until(lambda: len(list_queries(page)) >= 4)
+    assert list_queries(page)[:4] == [prefix, search, prefix, search]
+
+
+@pytest.mark.parametrize(
+    "name", ["tokens/acme/openai/gpt", "tokens/acme/openai%2Fgpt", "acme%2Fopenai%2Fgpt"]
+)
+def test_filter_without_a_match_finds_a_name_that_is_counted_later(page, node, name):
+    page.open(node, "filter=acme/openai/gpt")
+    page.wait_for(".message", "No name matches")
+    node.post("/increments", json={name: 7})
+    page.wait_for(".total", "7")
+    node.post("/increments", json={name: 1})
+    page.wait_for(".total", "8")
+
+
+# Where a search leads.
+
+
+def test_tile_page_grouping_and_csv_cover_the_same_counters(page, site, axe):
+    page.open(site, "period=today&filter=pricing")
+    assert page.read_rows() == ["docs/Pricing 2", "pricing 1"]
+
+    page.click(".tile a", "See all 2")
+    page.wait_for_total(3)
+    assert page.read_all(".page h2, h3") == ["views with “pricing”", "Top in views with “pricing”"]
+    assert page.read_rows() == ["docs/Pricing 2", "pricing 1"]
+    assert page.download() == [
+        "name,start,count",
+        "views/docs/Pricing@1d,2026-12-15T00:00:00Z,2",
+        "views/pricing@1d,2026-12-15T00:00:00Z,1",
+    ]
+    assert (page.downloads / "views-pricing_2026-12-15_2026-12-15.csv").exists()
+    page.check_layouts(axe)
+
+    page.click(".splits a", "Part 2")
+    page.wait_for_rows("docs/… 2", "pricing 1")
+    page.click("a.name", "docs")
+    wait_until(lambda: page.read_totals() == {"views/docs with “pricing”": "2"})
+
+
+def test_csv_of_a_grouping_keeps_the_search(page, site):
+    page.open(site, "period=today&match=views/*@1d&filter=pricing&by=2")
+    assert page.download() == [
+        "name,start,count",
+        "views/docs/*@1d,2026-12-15T00:00:00Z,2",
+        "views/pricing@1d,2026-12-15T00:00:00Z,1",
+    ]
+
+
+def test_tiles_that_differ_only_in_their_window_both_show_the_search(page, site):
+    site.post("/increment/views/about@1mo")
+    page.open(site, "filter=about")
+    totals = {"views/*@1d with “about”": "8", "views/*@1mo with “about”": "1"}
+    assert page.read_totals() == totals
+
+
+@pytest.mark.parametrize("typed", ["stock", "old", "old*", "Old-Stock"])
+def test_part_of_a_name_does_not_open_the_only_match_for_editing(page, node, typed):
+    node.post("/increments", json={"old-stock": 7})
+    page.open(node, f"filter={typed}")
+    assert page.read_totals() == {"old-stock": "7"}
+    assert page.read_all(".actions button") == []
+
+
+@pytest.mark.parametrize("typed", ["caf%C3%A9", "café", " café "])
+def test_whole_name_opens_the_only_match_for_editing(page, node, typed):
+    node.post("/increments", json={"caf%C3%A9": 7, "tea": 1})
+    page.open(node, f"filter={quote(typed)}")
+    assert page.read_all(".actions button") == ["+1", "Set…", "Delete…"]
+
+
+def test_deletion_returns_to_the_search_that_led_to_the_counter(page, site):
+    page.open(site, "match=views/*@1d&filter=pricing")
+    page.click("a.name", "docs/Pricing")
+    page.click(".delete")
+    page.click(".confirm")
+    wait_until(lambda: page.read_totals() == {"views with “pricing”": "1"})
+
+
+# The field.
+
+
+def test_typing_narrows_the_totals(page, site):
+    page.open(site)
+    page.find("#filter").send_keys("views/a")
+    wait_until(lambda: page.read_totals() == {"views/a*": "8"})
+    page.find("#filter").send_keys("x y")
+    page.wait_for(".message", "No name matches “views/ax y”")
+
+
+def test_filter_ignores_spaces_around_it_but_keeps_them_in_the_field(page, node):
+    node.post("/increments", json={"rock": 1, "rock%20on": 2, "pop": 4})
+    page.open(node)
+    page.find("#filter").send_keys(" rock ")
+    wait_until(lambda: page.read_totals() == {"rock": "1", "rock on": "2"})
+    page.find("#filter").send_keys("o")
+    wait_until(lambda: page.read_totals() == {"rock on": "2"})
+
+
+def test_filter_of_spaces_shows_everything(page, node):
+    node.post("/increments", json={"rock": 1, "pop": 4})
+    page.open(node, "filter=%20%20")
+    assert page.read_totals() == {"rock": "1", "pop": "4"}
+
+
+def test_filter_keeps_what_is_typed_while_the_address_changes(page, node):
+    node.post("/increments", json={"views/a": 1, "visits": 2})
+    page.open(node)
+    # Type a character between the page's change of the address and its "hashchange" handler.
+    page.browser.execute_script("""
+        const filter = document.getElementById("filter");
+        const type = () => {
+            filter.value += "e";
+            filter.dispatchEvent(new Event("input"));
+        };
+        navigation.addEventListener("currententrychange", type, {once: true});
+    """)
+    page.find("#filter").send_keys("vi")
+    wait_until(lambda: page.browser.current_url.endswith("#filter=vie"))
+    assert page.find("#filter").get_property("value") == "vie"
+
+
+def test_filter_keeps_the_focus_when_it_is_emptied(page, node):
+    node.post("/increments", json={"views": 1, "orders": 2})
+    page.open(node, "filter=v")
+    page.find("#filter").send_keys("\b")
+    wait_until(lambda: len(page.read_totals()) == 2)
+    assert page.focused.get_attribute("id") == "filter"
+
+
+def test_filter_follows_the_back_button(page, node):
+    node.post("/increments", json={"views/a": 1, "views/b": 2})
+    page.open(node)
+    page.find("#filter").send_keys("vi")
+    wait_until(lambda: page.browser.current_url.endswith("#filter=vi"))
+    page.click("a.name", "a")
+    wait_until(lambda: page.find("#filter").get_property("value") == "")
+    page.browser.back()
+    wait_until(lambda: page.find("#filter").get_property("value") == "vi")
+
+
+def test_on_a_phone_the_first_tap_after_the_empty_filter_counts(page, noon, node):
+    node.post("/increments", json={"views/a@1d": 1, "views/b@1d": 2})
+    page.set_layout(390, "light")
+    page.open(node)
+    page.tap("#filter")
+    wait_until(lambda: page.focused.get_attribute("id") == "filter")
+    page.tap("#presets a")
+    page.wait_for("#presets [aria-current=true]", "Today")
