@@ -8,12 +8,12 @@ const MAX_WINDOWS = 4001; // No counter keeps more, including the current one.
 const MAX_EXACT_UNIQUE_COUNT = 10_000; // The node estimates only unique counts above this.
 
 /**
- * Return a group's total over a range of days, or over the part of the range that is still kept.
+ * Return a group's total over a range, or over the part of the range that is still kept.
  * Return null if the whole range has expired.
  */
-export async function loadTotal(get, group, days, clock) {
-  const {from, to} = group.width.toQuery(days, clock.zone);
-  const isRunning = days.end > clock.now;
+export async function loadTotal(get, group, range, clock) {
+  const {from, to} = group.width.toQuery(range, clock.zone);
+  const isRunning = range.end > clock.now;
 
   // This may take several attempts, because the node stops at the first counters that keep too few
   // windows. Later counters may have a --keep rule that is shorter still.
@@ -27,7 +27,7 @@ export async function loadTotal(get, group, days, clock) {
       if (!hasExpired(error) || error.problem.since === since) throw error;
 
       since = error.problem.since;
-      const hasWhollyExpired = group.width.parseWindow(since).start >= days.end;
+      const hasWhollyExpired = group.width.parseWindow(since).start >= range.end;
       if (hasWhollyExpired) return null;
 
       if (isRunning) {

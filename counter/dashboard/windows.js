@@ -97,7 +97,7 @@ export class Width {
     return this.windowAt(last) - this.windowAt(first) + 1;
   }
 
-  /** Return the API parameters {from, to} for the windows that overlap a range of whole days. */
+  /** Return the API's {from, to} for the windows that overlap a range of whole days or windows. */
   toQuery(days, timeZone) {
     if (this.followsCalendar) {
       return {from: formatIsoDate(days.start), to: formatIsoDate(days.end)};

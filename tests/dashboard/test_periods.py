@@ -8,6 +8,8 @@ from tests.helpers import wait_until
 
 pytestmark = pytest.mark.heavy
 
+NOT_ALL_KEPT = "not all counters under a/ keep older counts. A narrower prefix may show more."
+
 
 def count(node, name, amounts_by_time):
     node.post("/increments", json={name: list(amounts_by_time.items())}).raise_for_status()
@@ -63,10 +65,10 @@ def test_history_that_is_not_kept_is_never_shown_as_zero(page, start_at, axe):
         card = read_card(page, node, f"period={period}")
         assert (card["total"], card["change"]) == ("3", "")
         assert card["rows"] == [["long", "2"], ["short", "1"]]
-        assert card["notes"] == ["Only since 12 Dec 2026: older counts are no longer kept."]
+        assert card["notes"] == [f"Only since 12 Dec 2026: {NOT_ALL_KEPT}"]
     page.check_layouts(axe)
     card = read_card(page, node, "period=last-month")
-    assert (card["total"], card["notes"]) == ("–", ["Counts are kept only since 12 Dec 2026."])
+    assert (card["total"], card["notes"]) == ("–", [f"No total before 12 Dec 2026: {NOT_ALL_KEPT}"])
     card = read_card(page, node, "period=2026-12-13..2026-12-14")
     assert (card["total"], card["change"]) == ("3", "")
     card = read_card(page, node, "period=2999-01-01..2999-01-02")
@@ -111,9 +113,9 @@ def test_period_is_cut_to_the_shortest_of_several_keep_rules(page, start_at, mon
 
     card = read_card(page, node, "period=last-month")
     assert card["total"] == "3"
-    assert card["notes"] == ["Only since 25 Nov 2026: older counts are no longer kept."]
+    assert card["notes"] == [f"Only since 25 Nov 2026: {NOT_ALL_KEPT}"]
     card = read_card(page, node, "period=2026-10-01..2026-10-31")
-    assert card["notes"] == ["Counts are kept only since 25 Nov 2026."]
+    assert card["notes"] == [f"No total before 25 Nov 2026: {NOT_ALL_KEPT}"]
 
 
 def test_period_that_is_cut_short_can_be_downloaded(page, start_at):
