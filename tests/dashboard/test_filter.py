@@ -260,6 +260,20 @@ def test_filter_follows_the_back_button(page, node):
     wait_until(lambda: page.find("#filter").get_property("value") == "vi")
 
 
+def test_empty_filter_is_wide_enough_to_type_in_on_a_phone(page, node):
+    page.set_layout(360, "light")
+    page.open(node)
+    assert page.find("#filter").size["width"] > 300
+
+
+def test_long_search_fits_on_a_phone(page, noon, node, axe):
+    typed = "x" * 200
+    node.post("/increments", json={f"views/{typed}@1d": 1})
+    for view in "", "match=views/*@1d":
+        page.open(node, f"filter={typed}&{view}")
+        page.check_layouts(axe)
+
+
 def test_on_a_phone_the_first_tap_after_the_empty_filter_counts(page, noon, node):
     node.post("/increments", json={"views/a@1d": 1, "views/b@1d": 2})
     page.set_layout(390, "light")
