@@ -228,7 +228,7 @@ LATE = response(202, BARRIER)
 
 
 def status_of_node(*reachable, has_data_file=False):
-    peers = [{"reachable": each} for each in reachable]
+    peers = [{"reachable": each, "same_keep": True} for each in reachable]
     return response(
         200, {"self": {"data": {"ok": True} if has_data_file else None}, "peers": peers}
     )
