@@ -16,6 +16,5 @@ sender.py  `Sender`, which holds one process's sums and queue, and sends them.
 """
 
 from .buffer import Buffer
-from .sums import time_bucket
 
-__all__ = ["Buffer", "time_bucket"]
+__all__ = ["Buffer"]
