@@ -29,7 +29,7 @@ def clock(monkeypatch):
         return send(node, request, 60, clock_offset)
 
     virtual_time = SimpleNamespace(monotonic=lambda: clock.now, sleep=sleep, time=time.time)
-    for module in "transport.failover", "buffer":
+    for module in "transport.failover", "buffer.sender":
         monkeypatch.setattr(f"counter_client.{module}.time", virtual_time)
     monkeypatch.setattr(Node, "send", send_slowly)
     return clock
