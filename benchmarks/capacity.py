@@ -34,14 +34,10 @@ from pathlib import Path
 from typing import Any
 
 from counter_client import CounterError, Counters, Meter, OutOfBounds, Refused
+from data_files import Counts, write_data_file
 from loads import write
 from processes import ROOT, TIMEOUT_S, Server, run_cluster, synchronize, wait_until
 from tabulate import tabulate
-
-from counter.crdt import blocks
-from counter.crdt.row_keys import Subtotal
-from counter.crdt.table import Delta, Row, new_id
-from counter.disk import database
 
 NODES = 3
 OPTIONS = ["--max-windows", "20000000"]  # The default is too small for views at three nodes.
@@ -81,38 +77,16 @@ class History:
         self._this_month = (now.year - 1970) * 12 + now.month - 1
 
     def save(self, path: Path) -> None:
-        """Write the views, usage and credit to a data file, which is quicker than sending them."""
-        writers = [new_id() for _ in range(NODES)]
-        rows: list[Row] = []
-        for name, windows, count in self._list_counters():
-            for block, amounts in fill_blocks(windows, count // NODES):
-                for writer in writers:
-                    seq = len(rows) + 1
-                    rows.append(Row(seq, seq, writer, Subtotal(name, block, writer, seq), amounts))
+        """Write the views, usage and credit to a data file."""
+        write_data_file(path, [*self.list_views(), *self.list_usage()], writers=NODES)
 
-        vector = {row.writer: row.seq for row in rows}
-        meta = database.Meta(
-            cluster="counter",
-            time_zone="UTC",
-            inode="",
-            saved_at=time.time(),
-            trusted_time=time.time(),
-            vector=vector,
-            purged={},
-            members=[],
-            keep=[],
-        )
-        with database.connect(str(path)) as db:
-            database.create(db, meta)
-            database.switch_to_large_pages(db)  # A node does this before its file grows.
-            database.save(db, meta, Delta(vector, rows, {}), dropped=[])
-
-    def _list_counters(self) -> Iterator[tuple[str, range, int]]:
-        """Yield each counter's name, its windows, and the count in each of those windows."""
+    def list_views(self) -> Iterator[Counts]:
         days = range(self._today - DAYS + 1, self._today + 1)
-        months = range(self._this_month - MONTHS + 1, self._this_month + 1)
         for page, views in self.pages.items():
             yield page, days, views
+
+    def list_usage(self) -> Iterator[Counts]:
+        months = range(self._this_month - MONTHS + 1, self._this_month + 1)
         for customer, usage in self.customers.items():
             for model in MODELS:
                 yield f"tokens/{customer}/{model}@1mo", months, usage
@@ -143,15 +117,6 @@ class History:
 
     def active_users(self) -> dict[str, int]:
         return {customer: 1 + usage % MAX_USERS for customer, usage in self.customers.items()}
-
-
-def fill_blocks(windows: range, amount: int) -> Iterator[tuple[int, blocks.Amounts]]:
-    """Yield the number and the amounts of each block, with `amount` in each of the windows."""
-    for block, group in itertools.groupby(windows, blocks.block_of):
-        positions = [window % blocks.WINDOWS_PER_BLOCK for window in group]
-        values = [0] * positions[0] + [amount] * len(positions)
-        written = sum(1 << position for position in positions)
-        yield block, blocks.Amounts(blocks.pack(values), written)
 
 
 def connect(nodes: list[Server]) -> Counters:
