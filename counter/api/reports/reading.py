@@ -26,7 +26,7 @@ NAMES_PER_EXPORT_CHUNK = 250  # Small chunks hold less memory for a client that 
 COUNTERS_PER_PART = 50
 
 Subset = tuple[str, list[str]]  # The name for a snapshot, and the counters that will share it.
-Split = Callable[[list[str]], Iterable[Subset]]
+Split = Callable[[Iterable[str]], Iterable[Subset]]
 Copy = tuple[list[str], Snapshot]  # Some counters, and the snapshot that they share.
 Total = tuple[str, int]  # A name, and its current count or its total over the report's period.
 
@@ -111,11 +111,12 @@ def _copy_chunks(
     remaining = limit
     for chunk in chunks:
         with chunk as (view, matches):
-            included = list(islice(time_range.select(view, matches), remaining))
-            remaining -= len(included)
-            if remaining == 0:  # The other matches belong to the next page.
-                matches = matches[: matches.index(included[-1]) + 1]
+            included = islice(time_range.select(view, matches), remaining)
             copies = [(each, time_range.copy(view, name, each)) for name, each in split(included)]
+            remaining -= sum(len(counters) for counters, _ in copies)
+            if remaining == 0:  # The matches after the last copied one belong to the next page.
+                last = max(counters[-1] for counters, _ in copies)
+                matches = matches[: matches.index(last) + 1]
             time_range.check(matches)
 
         if not report.is_export:  # An export has checked all of its matches before its first byte.
@@ -132,11 +133,11 @@ def _snapshots_of(chunks: Iterable[list[Copy]]) -> Iterator[Snapshot]:
 # Single counters
 
 
-def _split_singly(counters: list[str]) -> Iterable[Subset]:
+def _split_singly(counters: Iterable[str]) -> Iterable[Subset]:
     return ((counter, [counter]) for counter in counters)
 
 
-def _split_by_suffix(counters: list[str]) -> Iterable[Subset]:
+def _split_by_suffix(counters: Iterable[str]) -> Iterable[Subset]:
     """Use one snapshot per suffix, since one per counter would cost more than adding it up."""
     by_suffix = defaultdict(list)
     for counter in counters:
@@ -155,7 +156,7 @@ def _list_totals(report: Report, copies: list[Copy]) -> list[Total]:
 # Sums and groups
 
 
-def _split_into_parts(group_of: GroupOf, counters: list[str]) -> Iterable[Subset]:
+def _split_into_parts(group_of: GroupOf, counters: Iterable[str]) -> Iterable[Subset]:
     """Yield the counters of each part, with the name of their group."""
     for name, members in groupby(counters, key=group_of):
         for part in batched(members, COUNTERS_PER_PART, strict=False):
