@@ -33,15 +33,15 @@ class Midnights:
         self._midnight_count = 0
         self._event_count = 0
         self._first_event_time = ""
-        self._unix_midnights: set[str] = set()
+        self._unix_midnights: set[datetime] = set()
         self._has_other_starts = False
 
     def add(self, name: str, start: Start, line_number: int) -> None:
         if not (start.time and name.endswith(CALENDAR_UNITS)):
             return
 
-        if start.is_unix_midnight:
-            self._unix_midnights.add(start.time)
+        if start.unix_midnight:
+            self._unix_midnights.add(start.unix_midnight)
         elif start.time[0].isdecimal():  # Nodes reject a start like "null", so it proves nothing.
             self._has_other_starts = True
 
@@ -57,7 +57,7 @@ class Midnights:
         """Return the distinct starts in order if all are Unix times at midnight UTC, or else []."""
         if self._has_other_starts:
             return []
-        return sorted(map(datetime.fromisoformat, self._unix_midnights))
+        return sorted(self._unix_midnights)
 
     @property
     def are_ambiguous(self) -> bool:

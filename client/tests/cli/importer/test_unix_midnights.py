@@ -137,3 +137,13 @@ def test_unix_times_are_not_advised_where_they_would_be_refused(load, read_days)
     midnights = [f"a@1d,{day(ago)}T00:00:00Z,1" for ago in (4, 3)]
     assert "events as Unix times" in load(*midnights, f"a@1d,{day(3)}T18:00:00-07:00,1").stderr
     assert "events as timestamps" in load(*midnights, f"a@1d,{day(3)}T17:00:00-07:00,1").stderr
+
+
+def test_a_unix_time_may_have_an_exponent(load, load_unchecked, diff, read_days):
+    sums = [f"a@1d,{midnight(4):.9E},40", f"a@1d,{midnight(3):.18e},30"]
+    assert (load(*sums).status, read_days()) == (1, {})
+
+    load_unchecked(*sums)
+    assert read_days() == A_DAY_EARLY
+    result = load(diff(sums, ["name,start,count"], "--missing", "zero").stdout, options=add())
+    assert (result.status, result.stderr, read_days()) == (0, "", {})
