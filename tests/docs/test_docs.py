@@ -135,6 +135,15 @@ def test_commands_that_start_a_node_have_valid_options(tmp_path, monkeypatch):
         startup_checks.check(parse_arguments(shlex.split(arguments)))
 
 
+def test_subcommands_in_the_prose_exist():
+    from counter_client.cli.group import SUBCOMMANDS  # This needs click, unlike the other tests.
+
+    text = "\n".join(path.read_text() for path in DOCUMENTS)
+    mentioned = set(re.findall(r"`counter ([a-z][a-z-]*)", text))
+    assert len(mentioned) > 5
+    assert mentioned <= set(SUBCOMMANDS)
+
+
 def test_example_token_file_is_valid(tmp_path):
     examples = find_blocks(read("docs/operations.md"), "text")
     assert examples, "the example token file is not in a ```text block"
