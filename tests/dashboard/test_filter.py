@@ -74,6 +74,23 @@ def test_prefix_or_pattern_selects_from_the_start_without_a_search(page, site, t
 @pytest.mark.parametrize(
     "name, typed",
     [
+        ("views/caf%C3%A9/menu@1d", "views/café/"),
+        ("views/my%20post@1d", "views/my post"),
+        ("tokens/ann%40example.org/large@1mo", "tokens/ann@example.org/"),
+        ("tokens/ann%40example.org/large@1mo", "tokens/ann@example.org/*"),
+        ("views/caf%C3%A9/menu@1d", "views/café*"),
+    ],
+)
+def test_prefix_or_pattern_may_be_typed_as_the_page_shows_it(page, node, name, typed):
+    node.post("/increments", json={name: 7, f"old-{name}": 1})
+    page.open(node, f"filter={quote(typed)}")
+    assert page.read_all(".total") == ["7"]
+    assert {"search" in query for query in list_queries(page)} == {False}
+
+
+@pytest.mark.parametrize(
+    "name, typed",
+    [
         ("caf%C3%A9", "café"),
         ("views/caf%C3%A9/menu@1d", "café/m"),
         ("views/site:docs/caf%C3%A9%20noir@1d", "site:docs/café n"),
@@ -114,7 +131,7 @@ def test_pattern_without_a_match_advises_a_search(page, site, typed):
 
 
 def test_filter_without_a_match_polls_only_its_text(page, node):
-    typed = "blog/2026/01/né x"
+    typed = "blog/2026/01/next"
     prefix = {"prefix": [typed], "limit": ["24"], "by": ["1"]}
     search = {"search": [typed], "limit": ["24"], "by": ["1"]}
     page.open(node, f"filter={quote(typed)}")
