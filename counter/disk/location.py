@@ -38,6 +38,7 @@ class Location:
     def __init__(self, given_path: str) -> None:
         self._given_path = given_path
         self._route = Route({}, Path(os.path.realpath(given_path)))
+        self._first_folder: Path | None = None  # The working folder at the first refresh().
         self.refresh()
 
     @property
@@ -60,6 +61,10 @@ class Location:
         """Remember where the path leads now. Call this whenever a link may have been repointed."""
         with suppress(OSError):  # If the working folder is gone, keep the last route.
             working_folder = Path.cwd()
+            self._first_folder = self._first_folder or working_folder
+            if working_folder != self._first_folder:
+                return  # A prune may move the folder first, and its relative links then go astray.
+
             route = _trace(self._given_path, working_folder)
             # A prune may delete a link before the folder. The path then leads to a file in the
             # release, which is about to be deleted too, so such a route is not worth remembering.
