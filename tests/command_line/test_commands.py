@@ -1,6 +1,7 @@
 """The `check` command, and the warnings at the start of a node."""
 
 import signal
+import socket
 import subprocess
 import sys
 
@@ -82,3 +83,15 @@ def test_a_subcommand_obeys_a_sigterm_that_was_blocked_at_its_start(tmp_path, li
         process.kill()
     assert process.returncode == 1
     assert errors.startswith(b"interrupted")
+
+
+def test_check_dies_of_ctrl_c():
+    """A shell abandons a loop, such as a rolling restart, only if its child dies of the signal."""
+    with socket.create_server(("127.0.0.1", 0)) as silent_node:
+        silent_node.settimeout(DEADLINE_S)
+        _, port = silent_node.getsockname()
+        with subprocess.Popen([sys.executable, PROGRAM, "check", f"--port={port}"]) as process:
+            connection, _ = silent_node.accept()
+            with connection:
+                process.send_signal(signal.SIGINT)
+                assert process.wait(DEADLINE_S) == -signal.SIGINT
