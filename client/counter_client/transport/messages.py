@@ -28,6 +28,8 @@ class Request:
         is_report: The request reads many counters, so an attempt may exceed the usual timeout.
         is_lenient: The request is a batch. Instead of rejecting the whole batch if some entries are
             invalid, the node should skip those entries and list them in its response.
+        may_be_unconfirmed: Return a 202 instead of retrying it, since the caller needs the list of
+            skipped entries even if `acks` or `durable` has timed out.
         has_events: The body is a list of events, which each have their own idempotency key.
         is_stream: The response is a stream of server-sent events, returned as `Response.stream`.
         is_spooled: The response may be large, so its body is downloaded to temporary files (see
@@ -43,6 +45,7 @@ class Request:
     key: IdempotencyKey | None = None
     is_report: bool = False
     is_lenient: bool = False
+    may_be_unconfirmed: bool = False
     has_events: bool = False
     is_stream: bool = False
     is_spooled: bool = False

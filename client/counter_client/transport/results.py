@@ -190,8 +190,7 @@ def check_response(request: Request, response: Response) -> None:
                 raise Unreachable("still joining the cluster")
             return
 
-        # The caller needs the list of skipped entries, even if `acks` or `durable` timed out.
-        if status == HTTPStatus.ACCEPTED and request.is_lenient:
+        if status == HTTPStatus.ACCEPTED and request.may_be_unconfirmed:
             return
         if status == HTTPStatus.MULTI_STATUS and request.has_events:
             return

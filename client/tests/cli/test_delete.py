@@ -208,6 +208,13 @@ def test_delete_empty_erases_nothing_if_the_token_may_not_write_a_name(
         assert list(dict(counters.counts())) == ["t/a/x", "t/b/x"]
 
 
+def test_delete_empty_reports_an_unconfirmed_deletion(run, scripted_node, one_round):
+    dry_run = response(200, {"rejected": []})
+    unconfirmed = response(202, {"counts": {"x": 0}, "rejected": [], "acks": 1})
+    node = scripted_node(response(200, {"count": 0}), dry_run, unconfirmed)
+    assert run("delete", "--empty", "--strict", "x", "--servers", node).status == 4
+
+
 def test_delete_empty_says_if_the_node_is_too_old(run, scripted_node):
     refusal = {"type": "about:blank", "detail": "mode must be add or set or delete"}
     node = scripted_node(response(200, {"count": 0}), response(400, refusal))
