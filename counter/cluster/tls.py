@@ -15,7 +15,7 @@ from typing import override
 
 from urllib3 import HTTPSConnectionPool
 from urllib3.connection import HTTPSConnection
-from urllib3.util import create_urllib3_context
+from urllib3.util.ssl_ import create_urllib3_context
 
 
 class TlsConnection(HTTPSConnection):
