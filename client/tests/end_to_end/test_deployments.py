@@ -218,4 +218,7 @@ def test_wheel_works_in_a_fresh_environment(tmp_path, wheel, counter_node):
     subprocess.run([*PIP, "--python", python, "install", wheel], check=True)
     subprocess.run([python, "-W", "error", "-c", SMOKE_TEST, counter_node], check=True)
     command = [tmp_path / "bin/counter", "incr", "wheels", "--servers", counter_node]
+    assert b"[cli]" in subprocess.run(command, capture_output=True).stderr
+
+    subprocess.run([*PIP, "--python", python, "install", f"{wheel}[cli]"], check=True)
     assert subprocess.check_output(command) == b"1\n"
