@@ -53,7 +53,7 @@ class Location:
 
         route = self._route
         for link, path in route.paths_by_link.items():
-            if os.path.lexists(link):
+            if os.path.islink(link):
                 return str(path)
         return str(route.real_path)
 
