@@ -79,6 +79,9 @@ def test_prefix_or_pattern_selects_from_the_start_without_a_search(page, site, t
         ("tokens/ann%40example.org/large@1mo", "tokens/ann@example.org/"),
         ("tokens/ann%40example.org/large@1mo", "tokens/ann@example.org/*"),
         ("views/caf%C3%A9/menu@1d", "views/café*"),
+        ("views/my%20post@1d", "views/my post*@1d"),
+        ("tokens/ann%40example.org/large@1mo", "tokens/ann@example.org/*@1mo"),
+        ("tokens/acme/ann%40example.org@1mo", "tokens/*/ann@example.org"),
     ],
 )
 def test_prefix_or_pattern_may_be_typed_as_the_page_shows_it(page, node, name, typed):
