@@ -20,7 +20,7 @@ from typing import NamedTuple
 MAX_LINKS = 40  # Linux gives up after as many, since they probably form a loop.
 
 
-class Route(NamedTuple):
+class LinkChain(NamedTuple):
     """The way from a relative path to its file.
 
     Attributes:
@@ -37,13 +37,13 @@ class Location:
 
     def __init__(self, given_path: str) -> None:
         self._given_path = given_path
-        self._route = Route({}, Path(os.path.realpath(given_path)))
+        self._chain = LinkChain({}, Path(os.path.realpath(given_path)))
         self._first_folder: Path | None = None  # The working folder at the first refresh().
         self.refresh()
 
     @property
     def path(self) -> str:
-        """The path as given or, if it is relative to a deleted folder, what remains of its route.
+        """The path as given or, if it is relative to a deleted folder, what remains of its chain.
 
         While the given path works, it applies, since that is where the next start will look.
         """
@@ -51,28 +51,28 @@ class Location:
             os.path.abspath(self._given_path)  # This raises if the working folder is gone.
             return self._given_path
 
-        route = self._route
-        for link, path in route.paths_by_link.items():
+        chain = self._chain
+        for link, path in chain.paths_by_link.items():
             if os.path.islink(link):
                 return str(path)
-        return str(route.real_path)
+        return str(chain.real_path)
 
     def refresh(self) -> None:
         """Remember where the path leads now. Call this whenever a link may have been repointed."""
-        with suppress(OSError):  # If the working folder is gone, keep the last route.
+        with suppress(OSError):  # If the working folder is gone, keep the last chain.
             working_folder = Path.cwd()
             self._first_folder = self._first_folder or working_folder
             if working_folder != self._first_folder:
                 return  # A prune may move the folder first, and its relative links then go astray.
 
-            route = _trace(self._given_path, working_folder)
+            chain = _trace(self._given_path, working_folder)
             # A prune may delete a link before the folder. The path then leads to a file in the
-            # release, which is about to be deleted too, so such a route is not worth remembering.
-            if route.paths_by_link and not route.real_path.is_relative_to(working_folder):
-                self._route = route
+            # release, which is about to be deleted too, so such a chain is not worth remembering.
+            if chain.paths_by_link and not chain.real_path.is_relative_to(working_folder):
+                self._chain = chain
 
 
-def _trace(path: str, working_folder: Path) -> Route:
+def _trace(path: str, working_folder: Path) -> LinkChain:
     """Follow a path one name at a time, as the system does."""
     paths_by_link: dict[Path, Path] = {}
     link_count = 0
@@ -87,4 +87,4 @@ def _trace(path: str, working_folder: Path) -> Route:
             names = [*entry.readlink().parts, *names]
         else:
             reached = entry
-    return Route(paths_by_link, reached.joinpath(*names))
+    return LinkChain(paths_by_link, reached.joinpath(*names))
