@@ -37,8 +37,8 @@ class Location:
 
     def __init__(self, given_path: str) -> None:
         self._given_path = given_path
+        self._first_folder = _find_working_folder()
         self._chain = LinkChain({}, Path(os.path.realpath(given_path)))
-        self._first_folder: Path | None = None  # The working folder at the first refresh().
         self.refresh()
 
     @property
@@ -53,23 +53,40 @@ class Location:
 
         chain = self._chain
         for link, path in chain.paths_by_link.items():
-            if os.path.islink(link):
+            # A new checkout may have taken the release's place, with a folder or link of its own.
+            if os.path.islink(link) and not self._is_in_release(Path(os.path.realpath(path))):
                 return str(path)
         return str(chain.real_path)
 
     def refresh(self) -> None:
         """Remember where the path leads now. Call this whenever a link may have been repointed."""
-        with suppress(OSError):  # If the working folder is gone, keep the last chain.
-            working_folder = Path.cwd()
-            self._first_folder = self._first_folder or working_folder
-            if working_folder != self._first_folder:
-                return  # A prune may move the folder first, and its relative links then go astray.
+        folder = _find_working_folder()
+        if folder is None or folder != self._first_folder:
+            return  # A prune has deleted the folder, or moved it, which misleads relative links.
 
-            chain = _trace(self._given_path, working_folder)
-            # A prune may delete a link before the folder. The path then leads to a file in the
-            # release, which is about to be deleted too, so such a chain is not worth remembering.
-            if chain.paths_by_link and not chain.real_path.is_relative_to(working_folder):
+        with suppress(OSError):
+            chain = _trace(self._given_path, folder)
+            if chain.paths_by_link and not self._is_in_release(chain.real_path):
                 self._chain = chain
+
+    def _is_in_release(self, real_path: Path) -> bool:
+        """Return whether a path is in the release, where a file would be lost with the next prune.
+
+        The first working folder is part of the release, but may be only a subfolder. A slow prune
+        can then delete a link elsewhere in the release first. We recognize that by a path that
+        leads to no file, through a place where a link used to be.
+        """
+        if self._first_folder and real_path.is_relative_to(self._first_folder):
+            return True
+        passes_old_link = any(map(real_path.is_relative_to, self._chain.paths_by_link))
+        return passes_old_link and not os.path.exists(real_path)
+
+
+def _find_working_folder() -> Path | None:
+    try:
+        return Path.cwd()
+    except OSError:
+        return None
 
 
 def _trace(path: str, working_folder: Path) -> LinkChain:
