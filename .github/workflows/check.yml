@@ -10,7 +10,7 @@ permissions:
 
 jobs:
   nox:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v7
