@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfoNotFoundError
 
 import pytest
 
-from counter.backup import recovery
+from counter.backup import steps
 from counter.commands import EXIT_MAY_LACK_WRITES
 from counter.disk import verifying
 from tests.disk.files import load, open_file, save, save_and_confirm
@@ -78,7 +78,7 @@ def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
     messages = []
     monkeypatch.setattr("counter.process.progress.INTERVAL_S", 0.01)
     monkeypatch.setattr("counter.process.progress.LOG_INTERVAL_S", 0.01)
-    monkeypatch.setattr(recovery, "_say", messages.append)
+    monkeypatch.setattr(steps, "say", messages.append)
     real_verify = verifying.verify_checksum
 
     def verify_slowly(crc, key, text):
@@ -93,7 +93,7 @@ def test_slow_step_says_what_it_is_doing(run, running, monkeypatch):
 
 def test_messages_stay_out_of_an_export_if_standard_error_is_closed(capsys, monkeypatch):
     monkeypatch.setattr(sys, "stderr", None)
-    recovery._say("printing the counts: 12%")
+    steps.say("printing the counts: 12%")
     assert capsys.readouterr().out == ""
 
 

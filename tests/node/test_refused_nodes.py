@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.backup import recovery
+from counter.backup import restoring
 from counter.config import Config
 from counter.errors import ConfigError
 from counter.node.joining import JoinState
@@ -78,7 +78,7 @@ def test_a_file_records_changed_options_before_a_peer_has_accepted_them(
     count_while_refused(node, data, {"cluster": "first"})
     count_while_the_seed_is_down(data, **options)
 
-    recovery.check_restore(Config(data=str(tmp_path / "other"), **options), data)
+    restoring.check_restore(Config(data=str(tmp_path / "other"), **options), data)
     assert start_node(data=data, **options).count("orders") == 10
 
 
@@ -93,7 +93,7 @@ def test_restore_checks_the_options_of_a_refused_nodes_file(node, data, tmp_path
     count_while_refused(node, data, {"cluster": "mistyped"})
     config = Config(peers=[node.address], data=str(tmp_path / "other"))
     with pytest.raises(ConfigError, match="written with --cluster mistyped"):
-        recovery.check_restore(config, data)
+        restoring.check_restore(config, data)
 
 
 @pytest.mark.parametrize(

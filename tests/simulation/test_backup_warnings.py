@@ -2,7 +2,7 @@
 
 import pytest
 
-from counter.backup import recovery
+from counter.backup import backing_up
 from counter.disk import database, verifying
 
 pytestmark = pytest.mark.usefixtures("disks")
@@ -15,7 +15,7 @@ def list_warnings(node):
     """Return what `counter-server backup` would warn of, once the node has had time to save."""
     node.network.run(SAVE_S)
     with database.connect(node.config.data) as db:
-        return recovery.list_warnings(verifying.read_meta(db), is_in_use=True, now=node.now())
+        return backing_up.list_warnings(verifying.read_meta(db), is_in_use=True, now=node.now())
 
 
 @pytest.fixture
