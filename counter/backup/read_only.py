@@ -1,8 +1,11 @@
 """Opens a data file for `backup` or `export`, without changing any file in its folder.
 
 SQLite normally writes even for a reader. If a crash has left a journal, it rolls the journal back,
-and then deletes any *super-journal* whose path the journal ends with. A node never writes such a
-path, but its user could, and root's nightly backup would then delete a file of that user's choice.
+and then deletes any *super-journal* whose path the journal ends with.
+
+Suppose that root runs the nightly backup, and an attacker controls the node's system account. The
+attacker could end a journal with the path of another file, and SQLite would delete that file as
+root. A node itself never writes such a path.
 
 A read-only connection rolls back nothing. In the two cases where it will not do, we open a private
 copy of the file instead:
@@ -10,6 +13,8 @@ copy of the file instead:
     1. A crash has left a journal, without which the file is inconsistent.
     2. Another program has switched the file to write-ahead logging (WAL), and has closed it. A
        read-only connection would create FILE-wal and FILE-shm, and could not remove them.
+
+SQLite does roll back the copy's journal, so we first refuse one that names a super-journal.
 """
 
 import os

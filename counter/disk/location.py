@@ -37,15 +37,17 @@ class Location:
 
     def __init__(self, given_path: str) -> None:
         self._given_path = given_path
-        self._first_folder = _find_working_folder()
+        self._startup_folder = _find_working_folder()
         self._chain = LinkChain({}, Path(os.path.realpath(given_path)))
         self.refresh()
 
     @property
     def path(self) -> str:
-        """The path as given or, if it is relative to a deleted folder, what remains of its chain.
+        """The path at which to open the data file now.
 
-        While the given path works, it applies, since that is where the next start will look.
+        Normally that is the path as given, since the next start will look there. If it is relative
+        and the working folder has been deleted, it is the path through the first remembered link
+        that still leads out of the release, or else the real path.
         """
         with suppress(FileNotFoundError):
             os.path.abspath(self._given_path)  # This raises if the working folder is gone.
@@ -61,8 +63,10 @@ class Location:
     def refresh(self) -> None:
         """Remember where the path leads now. Call this whenever a link may have been repointed."""
         folder = _find_working_folder()
-        if folder is None or folder != self._first_folder:
-            return  # A prune has deleted the folder, or moved it, which misleads relative links.
+        if folder is None or folder != self._startup_folder:
+            # A prune has deleted or moved the folder. From its new place, a relative link would
+            # lead somewhere else, so keep the chain that we have.
+            return
 
         with suppress(OSError):
             chain = _trace(self._given_path, folder)
@@ -72,11 +76,21 @@ class Location:
     def _is_in_release(self, real_path: Path) -> bool:
         """Return whether a path is in the release, where a file would be lost with the next prune.
 
-        The first working folder is part of the release, but may be only a subfolder. A slow prune
-        can then delete a link elsewhere in the release first. We recognize that by a path that
-        leads to no file, through a place where a link used to be.
+        We do not know the release's top folder, so there are two signs:
+
+        1. The path is under the folder in which the node started.
+        2. The path leads to no file, through a place where a link used to be.
+
+        The second sign is for a node that started in a subfolder, while its release is only partly
+        deleted. Suppose that it started in releases/1/app, with --data data/counts.db:
+
+            releases/1/app/data     links to releases/1
+            releases/1/counts.db    links to /srv/counts.db
+
+        If a prune deletes the second link first, --data leads to releases/1/counts.db. That path is
+        not under releases/1/app, but the prune is about to delete its folder too.
         """
-        if self._first_folder and real_path.is_relative_to(self._first_folder):
+        if self._startup_folder and real_path.is_relative_to(self._startup_folder):
             return True
         passes_old_link = any(map(real_path.is_relative_to, self._chain.paths_by_link))
         return passes_old_link and not os.path.exists(real_path)

@@ -64,12 +64,18 @@ def parse(text: str) -> list[TokenLine]:
 
 
 def find_removed(tokens: set[str], text: str) -> set[str]:
-    """Return those of `tokens` that are no longer in the text of a file that parse() refuses.
+    """Return the tokens to revoke after a reload has found the token file invalid.
 
-    A file that is empty or cut off, as while it is being written, shows no removal. Neither does a
-    file with other contents, such as a client's bare token or the error of a failed download. So
-    the text counts as a token file only if one of its lines is valid, is nearly valid, or lists one
-    of `tokens`.
+    An operator may remove a leaked token, and make a typo on another line. The node then keeps its
+    old permissions, but the leaked token must stop working. So this returns those of the current
+    `tokens` that are no longer in the file's `text`.
+
+    Two kinds of invalid file lack tokens that nobody meant to remove, so they revoke nothing:
+
+    1. A file that is empty or cut off, as while it is being written.
+    2. A file with other contents, such as a client's bare token or the error of a failed download.
+       The text counts as a token file only if one of its lines is valid, is nearly valid, or lists
+       one of `tokens`.
     """
     lines = _split_words(text)
     is_token_file = any(
@@ -95,9 +101,10 @@ def _split_words(text: str) -> list[list[str]]:
 
 
 def _is_nearly_valid(words: list[str]) -> bool:
-    """Return whether a line has nearly a permission, a long token, and at most a prefix after it.
+    """Return whether a line looks like a token's line with a typo, such as `raed TOKEN shop/`.
 
-    The conditions rule out errors such as "read /run/secrets/tokens: access denied", or
+    Such a line has a word that resembles a permission, a long token, and at most a prefix. Looser
+    conditions would also match error messages, such as "read /run/secrets/tokens: access denied" or
     "Read https://vault.example/tokens failed".
     """
     before_comment, _, _ = " ".join(words).partition("#")

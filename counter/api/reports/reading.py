@@ -34,7 +34,8 @@ Total = tuple[str, int]  # A name, and its current count or its total over the r
 def read_listing(report: Report, start: str = "", limit: int = NO_LIMIT) -> Iterable[Total]:
     """Return the total of each counter (with ?by, each group), in name order from `start` on.
 
-    Pass `limit` only if you keep every total, since any that you filter out count toward it.
+    Reading stops after `limit` totals. A caller that filters the totals afterwards, such as by
+    value, would get too few, so it must leave out `limit` and stop iterating once it has enough.
     """
     if group_of := report.criteria.group_of:
         matches = find_all_matches(report)
@@ -54,7 +55,8 @@ def read_listing(report: Report, start: str = "", limit: int = NO_LIMIT) -> Iter
 def read_export(report: Report, matches: list[str]) -> Iterable[Snapshot]:
     """Return a snapshot of each counter or group, in name order.
 
-    All the matches are checked first, so that an error precedes the 200.
+    An export is streamed, and its status cannot change once the 200 has been sent. So all the
+    matches are checked first, while an error can still be reported.
     """
     if len(matches) > report.chunk_size:  # An export of several chunks is not atomic anyway.
         report = replace(report, chunk_size=NAMES_PER_EXPORT_CHUNK)
