@@ -154,10 +154,18 @@ def refuse_padding(name: str, cells: list[str], text: str) -> None:
 def refuse_stray_quote(
     cells: list[str], separator: str, parse_row: Callable[[list[str]], Record]
 ) -> None:
-    """Raise ValueError if a line within a cell could end this row, and the next line begin another.
+    """Raise ValueError if a cell with line breaks seems to have swallowed other rows.
 
-    By default, sqlite3 quotes nothing. So a text that begins with a quote swallows the later rows,
-    up to a text that ends with one.
+    By default, sqlite3 quotes nothing. So a text, such as a note, that begins with a quote swallows
+    the later rows, up to a text that ends with one. The CSV reader takes these two rows for one, in
+    which a has the count 7:
+
+        name,note,count
+        a,"Great, thanks,5
+        b,monitor 15",7
+
+    A valid cell may have line breaks too. So a cell is refused only if the line before a break
+    (`upper`) could end this row, and the line after it (`lower`) could begin another.
     """
 
     def is_row(values: list[str]) -> bool:
@@ -171,8 +179,12 @@ def refuse_stray_quote(
         for upper, lower in pairwise(line.split(separator) for line in cell.split("\n")):
             if len(lower) <= column or not is_row(lower[: column + 1] + cells[column + 1 :]):
                 continue
-            # The text may have separators, and so may a text in a later column. But allowing for
-            # the latter in the first column would find a name and a count in ordinary sentences.
+            # To end this row, `upper` has to supply `width` cells, but unquoted separators may have
+            # split it into more pieces. A *shift* skips that many pieces, as parts of this column's
+            # text: above, a shift of 1 skips "Great", and finds the count 5. The extra pieces may
+            # instead belong to a later column, so try the smaller shifts too. The exception is the
+            # first column, where they would find a name and a count in an ordinary sentence, such
+            # as "Paid Tuesday, January 5, 2027, by card".
             width = len(cells) - column
             last_shift = max(0, len(upper) - width)
             shifts = range(last_shift + 1) if column else [last_shift]
