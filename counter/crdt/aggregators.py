@@ -19,7 +19,7 @@ class Aggregator(Protocol):
     """Adds values to the counters of one kind, and turns their subtotals into counts.
 
     add() and count() use the live table and index, so the caller must hold the store's lock.
-    total() and by_window() need no lock, because they read a snapshot from SubtotalIndex.copy().
+    The other methods need no lock, because they read a snapshot from SubtotalIndex.copy().
     """
 
     def add(
@@ -40,3 +40,6 @@ class Aggregator(Protocol):
 
     def by_window(self, subtotals: Subtotals, period: range) -> dict[int, int]:
         """Return the count for each written window in the range `period`, oldest first."""
+
+    def is_empty(self, subtotals: Subtotals, period: range) -> bool:
+        """Return whether the count is 0 in each window of the range `period`."""

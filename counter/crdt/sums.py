@@ -86,3 +86,7 @@ class Sums(Aggregator):
         for block, sums in blocks.add_up_by_block(subtotals, period).items():
             counts.update(blocks.list_written(block, sums))
         return counts
+
+    def is_empty(self, subtotals: Subtotals, period: range) -> bool:
+        """Return whether the subtotals add up to 0 in each window of `period`."""
+        return not any(self.by_window(subtotals, period).values())
