@@ -40,18 +40,22 @@ async def enforce_limit(request: Request) -> None:
     visitor = identify_visitor(request.client.host) if request.client else "unknown"
     try:
         is_admitted = await limiter.hit(LIMIT, visitor)
-        if is_admitted:
-            return
-        window = await limiter.get_window_stats(LIMIT, visitor)
     except CounterError as error:
         logging.warning("rate limiter unavailable, admitting the request: %s", error)
         return
 
-    seconds_until_reset = math.ceil(window.reset_time - time.time())
-    retry_after = max(seconds_until_reset, 1)
-    raise HTTPException(
-        status_code=429, detail=f"limited to {LIMIT}", headers={"Retry-After": str(retry_after)}
-    )
+    if not is_admitted:
+        headers = {"Retry-After": str(await seconds_until_reset(visitor))}
+        raise HTTPException(status_code=429, detail=f"limited to {LIMIT}", headers=headers)
+
+
+async def seconds_until_reset(visitor: str) -> int:
+    """Return how long a visitor has to wait or, if no node responds, the limit's whole period."""
+    try:
+        window = await limiter.get_window_stats(LIMIT, visitor)
+    except CounterError:
+        return LIMIT.get_expiry()
+    return max(math.ceil(window.reset_time - time.time()), 1)
 
 
 app = FastAPI(dependencies=[Depends(enforce_limit)])

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 import requests
+from scripted_node import response
 
 from tests.helpers import wait_until
 
@@ -157,10 +158,17 @@ def test_rate_limiting_example_limits_ipv6_by_network(serve, counter_node, addre
 def test_rate_limiting_example(serve, counter_node):
     with serve(counter_node, "uvicorn", "rate_limiting:app", "--port", "0") as url:
         responses = [requests.get(url) for _ in range(11)]  # enough for two windows
-    rejected = next(response for response in responses if not response.ok)
+    rejected = next(each for each in responses if not each.ok)
     assert responses.index(rejected) >= 5
     assert rejected.status_code == 429
     assert 1 <= int(rejected.headers["Retry-After"]) <= 60
+
+
+def test_rate_limiting_example_denies_a_hit_although_the_next_read_fails(serve, scripted_node):
+    node = scripted_node(response(200, {"count": 6}), response(403))
+    with serve(str(node), "uvicorn", "rate_limiting:app", "--port", "0") as url:
+        assert requests.get(url).status_code == 429
+        assert requests.get(url).status_code == 200  # Now the hit itself fails.
 
 
 def test_demo():
