@@ -1,7 +1,6 @@
 """The `main` group, which prepares the process, and then loads and runs a subcommand."""
 
 import contextlib
-import gc
 import logging
 import os
 import re
@@ -18,7 +17,6 @@ from ..version import __version__
 from .failures import ExitStatus, Stop, fail
 from .output import BestEffortStream, WarningHandler, discard_if_unwritable
 
-GC_THRESHOLD = 100_000
 # A line in the token file of a node. That of a client has nothing but a token.
 NODE_TOKEN_LINE = re.compile(r"^[ \t]*(read|write|count)[ \t]+\S", re.MULTILINE)
 
@@ -125,11 +123,6 @@ def main(servers: str | None) -> None:
     # `servers` is unused here, because `Command.invoke` reads it from the root context.
     logging.basicConfig(format="%(message)s", handlers=[WarningHandler()])
     ignore_tokens_of_node()
-
-    # With its default threshold, the garbage collector keeps rescanning these commands' rows.
-    # A command that polls needs that default, or its failed connections pile up during an outage.
-    if click.get_current_context().invoked_subcommand in ("diff", "import", "move"):
-        gc.set_threshold(GC_THRESHOLD)
 
     # Counter names are printed as UTF-8, whatever the locale.
     for stream in (sys.stdout, sys.stderr):

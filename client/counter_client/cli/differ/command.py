@@ -9,6 +9,7 @@ from ..csv_format.files import CSV_FILE, read_file
 from ..csv_format.formatting import EXPORT_HEADER, format_row
 from ..csv_format.reading import Table
 from ..failures import Stop
+from ..memory import holds_many_rows
 from ..output import excerpt, print_bytes, warn
 from .matching import RowKey, to_counts
 from .overlaps import find_overlap
@@ -22,6 +23,7 @@ from .overlaps import find_overlap
     type=click.Choice(["zero", "keep"]),
     help="Whether the rows that only BEFORE has become 0, or stay as they are.",
 )
+@holds_many_rows
 def diff(before: TextIO, after: TextIO, missing: str | None) -> None:
     """Print AFTER minus BEFORE, as CSV that `import --add` loads.
 
