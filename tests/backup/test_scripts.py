@@ -1,6 +1,6 @@
 """The scripts in deploy/, with a stand-in for kubectl or docker.
 
-tests/deployments/ runs them on the real programs.
+tests/container_clusters/ runs them on the real programs.
 """
 
 import subprocess

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.deployments.shell import read_section
+from tests.container_clusters.shell import read_section
 from tests.guides import find_free_ports, run_in_one_shell, use_ports
 from tests.helpers import run_program, wait_until
 from tests.upgrades.releases import ROOT, unpack

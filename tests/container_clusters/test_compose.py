@@ -8,8 +8,8 @@ import time
 import pytest
 import requests
 
-from tests.deployments.shell import DATED_BACKUP, break_command, wait_until
-from tests.deployments.traffic import KINDS
+from tests.container_clusters.shell import DATED_BACKUP, break_command, wait_until
+from tests.container_clusters.traffic import KINDS
 
 ADDRESSES = ["localhost:8080", "localhost:8081", "localhost:8082"]
 NODES = ["node1", "node2", "node3"]

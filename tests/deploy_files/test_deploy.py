@@ -18,7 +18,7 @@ import yaml
 from counter.config import find_unknown_variables, parse_arguments
 from counter.node import startup_checks
 from counter_server import ROUTES
-from tests.deployments.shell import read_patch_without_tokens
+from tests.container_clusters.shell import read_patch_without_tokens
 from tests.helpers import PROGRAM, run_program
 
 PROJECT = Path(__file__).parents[2]

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.deployments.shell import OPERATOR, Shell, wait_until
-from tests.deployments.traffic import Traffic
+from tests.container_clusters.shell import OPERATOR, Shell, wait_until
+from tests.container_clusters.traffic import Traffic
 from tests.helpers import PROGRAM, Process, run_program
 
 DOCKERFILE = (PROGRAM.parent / "deploy/Dockerfile").read_text()

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import requests
 
-from tests.deployments.shell import wait_until
+from tests.container_clusters.shell import wait_until
 
 SEATS = 5
 PAUSE_S = 0.1

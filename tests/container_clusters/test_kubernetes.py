@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.deployments.conftest import BASE_IMAGE
-from tests.deployments.shell import DATED_BACKUP, break_command, wait_until
-from tests.deployments.traffic import KINDS, Traffic
+from tests.container_clusters.conftest import BASE_IMAGE
+from tests.container_clusters.shell import DATED_BACKUP, break_command, wait_until
+from tests.container_clusters.traffic import KINDS, Traffic
 from tests.helpers import run_program
 
 REGISTRY = "localhost:5000"

@@ -74,6 +74,7 @@ def set_variables(node, **variables):
 @pytest.fixture
 def start_cluster(tmp_path, monkeypatch):
     """A function that starts the nodes with the tokens OLD and APP, and returns their clients."""
+    monkeypatch.chdir(tmp_path)
     install_programs(tmp_path / "bin")
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
     Path("secret").write_text(os.urandom(32).hex())
