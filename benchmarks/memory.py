@@ -1,6 +1,7 @@
 """Measures the growth of a server's resident memory, beside Redis."""
 
 import itertools
+import json
 import ssl
 import subprocess
 import sys
@@ -21,11 +22,14 @@ KEYS = 30_000
 MEMBERS = 400_000
 MEMBERS_PER_COUNTER = 5000
 CONNECTIONS = 500
+SUMMED_COUNTERS = 5000
 WINDOWS = 100_000
 AMOUNT = 300  # CPython shares the integers up to 256, which would hide their cost
 TTL = timedelta(days=400)
 # The days on which a counter is written, by their age. A row holds up to 32 consecutive windows.
 PATTERNS = {"Every day": range(200), "One day in 40": range(0, 400, 40)}
+INCREMENT = "POST", "/increment"
+SUM = "GET", "/sum?prefix=views/&last=7"
 
 
 def measure_windows() -> Table:
@@ -55,8 +59,10 @@ def measure_others() -> Table:
         "Counter, three writers": node_growth(today, COUNTERS, writers=3) / COUNTERS,
         "Idempotency key": bytes_per_key(),
         "Member of a unique counter": bytes_per_member(),
-        "Connection": bytes_per_connection(),
-        "Connection with TLS": bytes_per_tls_connection(),
+        "Connection": bytes_per_connection(*INCREMENT),
+        "Connection, after a sum": bytes_per_connection(*SUM),
+        "Connection with TLS": bytes_per_tls_connection(*INCREMENT),
+        "The same, after a sum": bytes_per_tls_connection(*SUM),
     }
     return {name: {"Bytes": round(size)} for name, size in sizes.items()}
 
@@ -98,12 +104,12 @@ def bytes_per_member() -> float:
         return (node.resident_bytes() - before) / MEMBERS
 
 
-def bytes_per_connection() -> float:
+def bytes_per_connection(method: str, path: str) -> float:
     with run_cluster(1) as [node]:
-        return growth_per_connection(node, partial(HTTPConnection, HOST, node.port))
+        return growth_per_connection(node, partial(HTTPConnection, HOST, node.port), method, path)
 
 
-def bytes_per_tls_connection() -> float:
+def bytes_per_tls_connection(method: str, path: str) -> float:
     with tempfile.TemporaryDirectory() as folder:
         for arguments in ["authority"], ["node", "DNS:localhost"]:
             command = [ROOT / "deploy/certificates", *arguments]
@@ -113,22 +119,27 @@ def bytes_per_tls_connection() -> float:
         context = ssl.create_default_context(cafile=f"{folder}/ca.crt")
         with Server([sys.executable, "counter_server.py", *options]) as node:
             connect = partial(HTTPSConnection, "localhost", node.port, context=context)
-            return growth_per_connection(node, connect)
+            return growth_per_connection(node, connect, method, path)
 
 
-def growth_per_connection(node: Server, connect: Callable[[], HTTPConnection]) -> float:
+def growth_per_connection(
+    node: Server, connect: Callable[[], HTTPConnection], method: str, path: str
+) -> float:
     """Return a node's growth per connection that stays open after a request."""
     with ExitStack() as stack:
 
-        def open_connection() -> None:
+        def open_connection(method: str, path: str, body: str | None = None) -> None:
             connection = stack.enter_context(closing(connect()))
-            connection.request("POST", "/increment")
+            connection.request(method, path, body)
             connection.getresponse().read()
 
-        open_connection()  # Whatever the node allocates only once should not count.
+        for pages in itertools.batched(range(SUMMED_COUNTERS), MAX_BATCH_SIZE, strict=True):
+            amounts = {WINDOWED_NAME % page: AMOUNT for page in pages}
+            open_connection("POST", "/increments", json.dumps(amounts))
+        open_connection(method, path)  # Whatever the node allocates only once should not count.
         before = node.resident_bytes()
         for _ in range(CONNECTIONS):
-            open_connection()
+            open_connection(method, path)
         return (node.resident_bytes() - before) / CONNECTIONS
 
 
