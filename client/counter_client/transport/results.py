@@ -278,11 +278,11 @@ def describe_problem(request: Request, response: Response) -> str:
         return problem
 
     # Every error of a node is a problem document, so this one is a proxy's, even if it is JSON.
-    # A firewall may answer a large body with 403, which would otherwise suggest a wrong token.
-    problem = f"{problem}, but not from a node; check the URL and any proxy"
+    # A gateway may answer a hidden route or a large body with 403, which suggests a wrong token.
+    problem += f", but not from a node; check the URL, and that any proxy passes {request.route}"
     if request.is_large_write:
         size = len(request.body or b"")
-        problem += f", which must allow bodies of 64 KiB; this one had {size:,} bytes"
+        problem += f" with bodies of 64 KiB; this one had {size:,} bytes"
     return problem
 
 
