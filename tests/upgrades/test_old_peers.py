@@ -1,4 +1,4 @@
-"""A node shares a cluster with 6.2, and refuses to sync with a version before 5.4."""
+"""A node shares a cluster with 6.2 and 7.0, and refuses to sync with a version before 5.4."""
 
 import signal
 
@@ -79,10 +79,11 @@ def test_a_first_node_without_seeds_waits_if_it_has_skipped_5_4(
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("has_data_files", [False, True])
-def test_a_cluster_goes_from_6_2_and_back_one_node_at_a_time(
-    has_data_files, start_process, restart, tmp_path
+@pytest.mark.parametrize("version", ["6.2", "7.0"])
+def test_a_cluster_is_upgraded_and_downgraded_one_node_at_a_time(
+    version, has_data_files, start_process, restart, tmp_path
 ):
-    old = {"program": unpack("6.2", tmp_path)}
+    old = {"program": unpack(version, tmp_path)}
     nodes = []
     options = []
     for index in range(3):
