@@ -46,11 +46,6 @@ function fitsWhole(width, windows, interval) {
 
 /** Split consecutive windows into an array for each bar. */
 export function splitWindows(windows, interval) {
-  const windowsByBar = new Map();
-  for (const window of windows) {
-    const bar = interval.windowAt(window.start);
-    if (!windowsByBar.has(bar)) windowsByBar.set(bar, []);
-    windowsByBar.get(bar).push(window);
-  }
+  const windowsByBar = Map.groupBy(windows, window => interval.windowAt(window.start));
   return [...windowsByBar.values()];
 }
