@@ -14,7 +14,6 @@ export class Poller {
   #timeoutMs;
   #timer = null;
   #currentRun = new AbortController();
-  #previousRunMs = 0;
 
   /**
    *   task        an async function, which sends its requests with its argument, get(path, query)
@@ -31,8 +30,11 @@ export class Poller {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Cancel any run that is in progress, and run the task now unless the tab is hidden. */
-  async restart() {
+  /**
+   * Cancel any run that is in progress, and run the task now unless the tab is hidden. Only the
+   * timer passes `previousRunMs`. Other runs may be for a new view, whose first run is often slow.
+   */
+  async restart(previousRunMs = 0) {
     this.stop();
     if (document.hidden) return;
 
@@ -42,7 +44,7 @@ export class Poller {
     await this.#runTask(cancellation);
 
     if (!cancellation.aborted) {
-      this.#scheduleNextRun(performance.now() - startedAt);
+      this.#scheduleNextRun(performance.now() - startedAt, previousRunMs);
     }
   }
 
@@ -68,13 +70,11 @@ export class Poller {
     }
   }
 
-  #scheduleNextRun(runMs) {
+  #scheduleNextRun(runMs, previousRunMs) {
     // Use the faster of the last two runs, so that a single slow run does not delay the next one.
-    const typicalRunMs = Math.min(runMs, this.#previousRunMs);
-    this.#previousRunMs = runMs;
-
+    const typicalRunMs = Math.min(runMs, previousRunMs);
     const wantedPauseMs = Math.max(PAUSE_PER_RUN_TIME * typicalRunMs, this.#minPauseMs);
     const pauseMs = Math.min(wantedPauseMs, this.#maxPauseMs);
-    this.#timer = setTimeout(() => this.restart(), pauseMs);
+    this.#timer = setTimeout(() => this.restart(runMs), pauseMs);
   }
 }
