@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from counter.cluster.membership import SLOW_AFTER_S
 from tests.simulation.network import NEVER
 from tests.simulation.test_replication import fail_syncs
 
@@ -50,6 +51,17 @@ def test_peers_that_miss_the_wait_are_not_awaited_until_they_recover(network, di
     network.run(10)
     time_increment(node)
     assert 3 in [peer.count() for peer in peers]
+
+
+def test_a_missed_copy_does_not_make_a_reset_skip_the_peers(network, disks, trio):
+    """Otherwise a second reset, at one of those peers, could lose to the first."""
+    node, *peers = trio
+    freeze(peers)
+    time_increment(node)
+
+    began_at = network.now
+    node.request("POST /reset/b?to=50")
+    assert network.now - began_at == pytest.approx(SLOW_AFTER_S, abs=0.001)
 
 
 def test_a_very_short_timeout_does_not_cost_other_writes_their_copy(disks, trio):
