@@ -19,6 +19,25 @@ def require_unique_address(peers: PeerTable) -> None:
         )
 
 
+def describe_unsafe_setup(peers: PeerTable) -> str | None:
+    """Return why a strict write's ?min or ?max cannot hold in this cluster, or None if it can.
+
+    Suppose that a node without seeds or a data file restarts while its peers are unreachable. It
+    cannot know that it had peers, so it claims a mutex token of its own, and sells every seat
+    again. Nothing can stop those second sales, so the cluster has to refuse the first ones. That
+    goes on while such a node has just left, because it may be restarting.
+    """
+    others = [peer.member for peer in peers.current() + peers.expected_back()]
+    addresses = [member.address for member in (peers.own, *others) if member.restarts_alone]
+    if not others or not addresses:
+        return None
+    return (
+        f"refuses strict writes with min or max, because {addresses[0]} has neither --data nor"
+        " --peers, and could exceed a limit after a restart; give every node --data, or list"
+        " all nodes in each node's --peers; if that node is gone for good, forget it"
+    )
+
+
 def explain_dead_peer(peer: Peer) -> Rejected:
     """Return the error for a write that cannot get the mutex token without a dead peer."""
     return _unreachable_error(peer.address, barriers.advise_on_dead_peer(peer))
