@@ -1,4 +1,4 @@
-"""Earlier releases write data files, and the commands of docs/upgrading.md convert them."""
+"""Earlier releases write data files, and the commands of docs/old-data-files.md convert them."""
 
 import csv
 import io
@@ -18,7 +18,7 @@ from tests.upgrades.releases import ROOT, unpack
 
 pytestmark = pytest.mark.heavy
 
-PAGE = ROOT / "docs/upgrading.md"
+PAGE = ROOT / "docs/old-data-files.md"
 DAY_S = 86_400
 # The names are those that CSV, the converter or the import could misread.
 PLAIN_COUNTS = {
