@@ -12,6 +12,7 @@ from dataclasses import replace
 import pytest
 
 from counter.cluster import messages, protocol
+from tests.simulation.broken_syncs import both_ways, intercept_syncs
 from tests.simulation.expiry import (
     DAY_S,
     EVICTED_WITHIN_S,
@@ -24,7 +25,6 @@ from tests.simulation.expiry import (
     start_node_that_is_behind,
 )
 from tests.simulation.network import CONVERGE_S
-from tests.simulation.test_resets import both_ways, intercept_syncs
 
 pytestmark = pytest.mark.usefixtures("short_lifetimes")
 
