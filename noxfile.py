@@ -82,7 +82,7 @@ def races(session: nox.Session) -> None:
     """Run the simulated scenarios under the race detector."""
     session.install(*PINNED, "--editable", ".[test]")
     options = ["--require-all", "-o", "usefixtures=race_detector"]
-    session.run("python", *PYTEST, *options, "tests/simulation")
+    session.run("python", *PYTEST, *options, "tests/scenarios")
 
 
 # Helpers

@@ -4,7 +4,7 @@ A stress test rarely notices a missing lock, because Python seldom switches thre
 moment. This detector looks at the lock on each access to a guarded attribute, so the faulty line
 only has to run once. CONTRIBUTING.md lists the races that it cannot see.
 
-simulation/test_races.py uses it. To add it to other tests, pass `-o usefixtures=race_detector`.
+scenarios/test_races.py uses it. To add it to other tests, pass `-o usefixtures=race_detector`.
 """
 
 import sys

@@ -1,4 +1,4 @@
-"""Merging member lists, and dropping silent peers. tests/simulation covers gossip between nodes."""
+"""Merging member lists, and dropping silent peers. tests/scenarios covers gossip between nodes."""
 
 import pytest
 

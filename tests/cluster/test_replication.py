@@ -1,4 +1,4 @@
-"""Pushing, retrying and merging. tests/simulation covers partitions and crashes."""
+"""Pushing, retrying and merging. tests/scenarios covers partitions and crashes."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -6,7 +6,7 @@ import textwrap
 import pytest
 
 from tests.crdt.test_convergence import MUTATIONS
-from tests.simulation.test_mutations import CAUGHT_BY_SCENARIOS, CAUGHT_BY_SCHEDULES
+from tests.scenarios.test_mutations import CAUGHT_BY_SCENARIOS, CAUGHT_BY_SCHEDULES
 
 CAUGHT = CAUGHT_BY_SCHEDULES | CAUGHT_BY_SCENARIOS
 TARGETS = MUTATIONS | {name: mutation for name, (mutation, _) in CAUGHT.items()}

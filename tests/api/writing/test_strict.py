@@ -1,4 +1,4 @@
-"""?strict=true on real nodes. tests/simulation/test_strict_writes.py covers the failures."""
+"""?strict=true on real nodes. tests/scenarios/test_strict_writes.py covers the failures."""
 
 from concurrent.futures import ThreadPoolExecutor
 

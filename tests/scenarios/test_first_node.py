@@ -8,8 +8,8 @@ If the calls do not get through, the node is standalone, so its cluster refuses 
 import pytest
 
 from counter.cluster.membership import EXPECT_BACK_S
+from tests.scenarios.sales import list_problems
 from tests.simulation.network import Network
-from tests.simulation.sales import list_problems
 
 SELL = "POST /increment/seats?max=5&strict=true"
 

@@ -10,7 +10,7 @@ keeps one past minute here. Time is virtual, and conftest.py describes the fixtu
 
 import pytest
 
-from tests.simulation.expiry import (
+from tests.scenarios.expiry import (
     DAY_S,
     HOUR_S,
     JUST_EXPIRED_S,

@@ -9,7 +9,7 @@ import pytest
 
 from counter.cluster import pacing
 from counter.cluster.protocol import SYNC
-from tests.simulation.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.broken_syncs import both_ways, intercept_syncs
 from tests.simulation.network import NEVER
 
 AT_ONCE_S = 0.02  # a few messages, and less than the pause between two paced syncs

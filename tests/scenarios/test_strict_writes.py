@@ -14,9 +14,9 @@ import pytest
 
 from counter.cluster import messages
 from counter.cluster.protocol import HEARTBEAT, SYNC, MutexToken
-from tests.simulation.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.sales import ADDRESSES, UNTIL_DEAD_S, sell, start_cluster
 from tests.simulation.network import NEVER
-from tests.simulation.sales import ADDRESSES, UNTIL_DEAD_S, sell, start_cluster
 from tests.simulation.scheduler import Process
 
 WAITING_FOR_H1 = (

@@ -1,4 +1,4 @@
-"""Random schedules of requests and faults. schedule.py can run more of them."""
+"""Random schedules of requests and faults. simulation/schedule.py can run more of them."""
 
 import pytest
 

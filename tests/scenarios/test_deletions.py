@@ -13,7 +13,7 @@ import pytest
 
 from counter.cluster import messages, protocol
 from counter.errors import Rejected
-from tests.simulation.expiry import (
+from tests.scenarios.expiry import (
     DAY_S,
     UNTIL_WINDOW_DELETED_S,
     count_rows,

@@ -16,7 +16,7 @@ from counter.cluster.protocol import SYNC
 from counter.errors import PeerError
 from counter.node.cleanup import CLEANUP_INTERVAL_S
 from tests.helpers import list_rows, send
-from tests.simulation.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.broken_syncs import both_ways, intercept_syncs
 from tests.simulation.network import EPOCH_S, NEVER
 
 

@@ -10,7 +10,7 @@ By default, a node keeps one past minute here. Time is virtual; conftest.py desc
 import pytest
 
 from counter.node.cleanup import GRACE_S
-from tests.simulation.expiry import (
+from tests.scenarios.expiry import (
     LONG_KEEP,
     REMOVED_WITHIN_S,
     UNTIL_WINDOW_DELETED_S,

@@ -9,7 +9,7 @@ import pytest
 
 from counter.cluster import messages
 from counter.cluster.protocol import HEARTBEAT
-from tests.simulation.sales import ADDRESSES, UNTIL_DEAD_S, list_problems, sell, start_cluster
+from tests.scenarios.sales import ADDRESSES, UNTIL_DEAD_S, list_problems, sell, start_cluster
 
 
 def read_fresh(node):

@@ -12,8 +12,8 @@ from dataclasses import replace
 import pytest
 
 from counter.cluster import messages, protocol
-from tests.simulation.broken_syncs import both_ways, intercept_syncs
-from tests.simulation.expiry import (
+from tests.scenarios.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.expiry import (
     DAY_S,
     EVICTED_WITHIN_S,
     HOUR_S,

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from counter.cluster.membership import SLOW_AFTER_S
-from tests.simulation.broken_syncs import fail_syncs
+from tests.scenarios.broken_syncs import fail_syncs
 from tests.simulation.network import NEVER
 
 NO_WAIT = pytest.approx(0, abs=0.001)

@@ -9,9 +9,9 @@ Time is virtual, and conftest.py describes the fixtures.
 import pytest
 
 from counter.node import barriers, cleanup
-from tests.simulation.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.broken_syncs import both_ways, intercept_syncs
+from tests.scenarios.sales import UNTIL_DEAD_S, sell
 from tests.simulation.network import NEVER
-from tests.simulation.sales import UNTIL_DEAD_S, sell
 
 LONG_TIMEOUT_S = 20
 

@@ -19,7 +19,7 @@ import pytest
 import counter_server
 from counter.cluster import messages, protocol
 from tests.helpers import send
-from tests.simulation.broken_syncs import fail_syncs
+from tests.scenarios.broken_syncs import fail_syncs
 from tests.simulation.network import NEVER, WAIT_TIMEOUT_S, simulated_network
 from tests.simulation.schedule import TOPOLOGIES
 

@@ -9,7 +9,7 @@ import pytest
 
 from counter.errors import ConfigError
 from counter.model.retention import MAX_KEEP_RULES
-from tests.simulation.expiry import read_first_minute, restart
+from tests.scenarios.expiry import read_first_minute, restart
 from tests.simulation.network import EPOCH_S
 
 LONG_KEEP = ["@1m=600"]

@@ -36,20 +36,20 @@ from counter.node.strict_writes import StrictWrites
 from counter.store.garbage import GarbageCollector
 from counter.store.state import State
 from tests.mutations import mutate
-from tests.simulation import test_deletions as deletions
-from tests.simulation import test_first_node as first_node
-from tests.simulation import test_key_expiry as keys
-from tests.simulation import test_membership as membership
-from tests.simulation import test_peers_that_die_during_a_fetch as dying
-from tests.simulation import test_preferred_copies as preferred_copies
-from tests.simulation import test_raising_keep as raising_keep
-from tests.simulation import test_replication as replication
-from tests.simulation import test_resets as resets
-from tests.simulation import test_shared_addresses as addresses
-from tests.simulation import test_standalone_cutoffs as standalone
-from tests.simulation import test_strict_writes as strict
-from tests.simulation import test_window_expiry as windows
-from tests.simulation import test_wrong_clocks as clocks
+from tests.scenarios import test_deletions as deletions
+from tests.scenarios import test_first_node as first_node
+from tests.scenarios import test_key_expiry as keys
+from tests.scenarios import test_membership as membership
+from tests.scenarios import test_peers_that_die_during_a_fetch as dying
+from tests.scenarios import test_preferred_copies as preferred_copies
+from tests.scenarios import test_raising_keep as raising_keep
+from tests.scenarios import test_replication as replication
+from tests.scenarios import test_resets as resets
+from tests.scenarios import test_shared_addresses as addresses
+from tests.scenarios import test_standalone_cutoffs as standalone
+from tests.scenarios import test_strict_writes as strict
+from tests.scenarios import test_window_expiry as windows
+from tests.scenarios import test_wrong_clocks as clocks
 from tests.simulation.schedule import run_schedule
 
 pytestmark = pytest.mark.heavy

@@ -12,7 +12,7 @@ one past minute unless it is given LONG_KEEP. Time is virtual; conftest.py descr
 
 import pytest
 
-from tests.simulation.expiry import (
+from tests.scenarios.expiry import (
     DAY_S,
     LONG_KEEP,
     REMOVED_WITHIN_S,
