@@ -271,19 +271,19 @@ CAUGHT_BY_SCENARIOS = {
     # Two ids at one address
     "cluster 5: a running peer is forgotten if another responds at its address": (
         (Incarnations._is_replaced_by_responder, "return fell_silent_first", "return True"),
-        addresses.test_no_node_forgets_a_running_copy_even_briefly,
+        addresses.test_a_running_node_with_a_wrong_address_is_never_forgotten,
     ),
     "cluster 5: a node that reaches itself forgets an active peer": (
         (Incarnations._is_replaced_by_responder, "and not peer.is_active", ""),
-        addresses.test_a_node_does_not_replace_a_holder_with_the_same_local_address,
+        addresses.test_a_node_does_not_claim_the_token_of_a_silent_holder_that_shares_its_address,
     ),
     "cluster 5: a node takes a peer that ran beside it for its previous run": (
         (Incarnations._is_replaced_by_responder, "self.may_be_previous_run(peer) and", ""),
-        addresses.test_a_node_does_not_replace_a_holder_with_the_same_local_address,
+        addresses.test_a_node_does_not_claim_the_token_of_a_silent_holder_that_shares_its_address,
     ),
     "a late heartbeat keeps a crashed node for good": (
         (Incarnations._is_replaced_by_responder, "or not peer.is_active", ""),
-        addresses.test_a_late_heartbeat_keeps_a_crashed_holder_only_until_it_is_dead,
+        addresses.test_sales_resume_after_a_restart_despite_a_late_heartbeat_of_the_old_id,
     ),
     "a clone does not save that the original is running": (
         (datafile._summarize, "member.address, ", ""),

@@ -33,7 +33,9 @@ def forget_as_advised(dead, *, at):
 
 
 @pytest.mark.parametrize("advertised", [["local:1"] * 2, ["h1:1", "local:1", "local:1"]])
-def test_nodes_with_the_same_local_address_do_not_act_alone(network, loopback, advertised):
+def test_nodes_that_share_a_loopback_address_neither_oversell_nor_give_fresh_reads(
+    network, loopback, advertised
+):
     nodes = [
         network.start(address, ["h1:1"], advertise=advertise)
         for address, advertise in zip(ADDRESSES, advertised, strict=False)
@@ -45,7 +47,9 @@ def test_nodes_with_the_same_local_address_do_not_act_alone(network, loopback, a
     assert {read_fresh(node).status for node in nodes} == {504}
 
 
-def test_a_node_does_not_replace_a_holder_with_the_same_local_address(network, loopback):
+def test_a_node_does_not_claim_the_token_of_a_silent_holder_that_shares_its_address(
+    network, loopback
+):
     """The holder is silent twice: when the other node has just started, and in a partition."""
     network.start("h1:1", file=network.new_path())
     holder = network.start("h2:1", ["h1:1"], advertise="local:1")
@@ -59,7 +63,7 @@ def test_a_node_does_not_replace_a_holder_with_the_same_local_address(network, l
     assert sell(other).status == 504
 
 
-def test_a_claim_waits_for_the_writes_of_a_peer_with_the_same_address(network, loopback):
+def test_a_sale_fails_if_a_peer_with_the_same_address_has_unseen_writes(network, loopback):
     first, second = [network.start(each, ["h1:1"], advertise="local:1") for each in ADDRESSES[:2]]
     network.run(15)
     second.increment()
@@ -79,36 +83,38 @@ def test_nodes_that_cannot_sync_do_not_sell_a_seat_twice(network):
     assert sell(first, seats=1).status == 200
 
 
-# A "copy" is a node whose --advertise was copied from another node
+# A misconfigured node, whose --advertise was copied from another node
 
 
 def test_a_node_that_advertises_the_address_of_another_sells_nothing(network):
     """If it held the token, its peers could conclude that it is gone, and claim a second token."""
     first, second = start_cluster(network, 2)
-    assert sell(first).status == 200  # A later claim would have to wait for the copy.
-    copy = network.start("h3:1", ADDRESSES[:2], advertise=first.address)
-    network.wait_until(copy.has_joined)
+    assert sell(first).status == 200  # A later claim would have to wait for h3.
+    misconfigured = network.start("h3:1", ADDRESSES[:2], advertise=first.address)
+    network.wait_until(misconfigured.has_joined)
 
-    assert "correct --advertise" in sell(copy).body["detail"]
+    assert "correct --advertise" in sell(misconfigured).body["detail"]
     assert sell(first).status == sell(second).status == 200
 
 
-def test_no_node_forgets_a_running_copy_even_briefly(network):
+def test_a_running_node_with_a_wrong_address_is_never_forgotten(network):
     start_cluster(network, 2)
     network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
     network.run(3)
     assert not network.try_wait_until(lambda: not network.members_agree(), timeout_s=10)
 
 
-def test_both_nodes_report_a_copied_address(network):
+def test_both_nodes_report_that_they_share_an_address(network):
     nodes = [network.start(address, ["h1:1"], advertise="h1:1") for address in ("h1:1", "h2:1")]
     network.run(7)
-    [at_seed], [at_copy] = [list_problems(node) for node in nodes]
+    [at_seed], [at_misconfigured] = [list_problems(node) for node in nodes]
     assert at_seed.startswith("cannot connect to h1:1; two nodes have that address")
-    assert at_copy.startswith("gets no calls from peers at h1:1; check its --host, its --advertise")
+    assert at_misconfigured.startswith(
+        "gets no calls from peers at h1:1; check its --host, its --advertise"
+    )
 
 
-def test_a_claim_that_waits_for_a_copy_names_the_shared_address(network):
+def test_a_failed_sale_names_the_shared_address_instead_of_advising_to_forget(network):
     nodes = start_cluster(network, 2)
     network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
     network.run(UNTIL_DEAD_S)
@@ -118,15 +124,15 @@ def test_a_claim_that_waits_for_a_copy_names_the_shared_address(network):
         assert "forget" not in detail
 
 
-def test_correcting_a_copy_that_holds_the_token_resumes_the_sales(network):
-    """The copy gets the token while the true owner of its address is down."""
+def test_sales_resume_once_the_holders_wrong_address_is_corrected(network):
+    """The misconfigured node gets the token while the true owner of its address is down."""
     _, second = start_cluster(network, 2)
     assert sell(second).status == 200
-    copy = network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
+    misconfigured = network.start("h3:1", ADDRESSES[:2], advertise="h1:1")
     network.run(3)
     network.shut_down("h1:1")
     network.run(2)
-    assert sell(copy).status == 200
+    assert sell(misconfigured).status == 200
     first = network.start("h1:1", ADDRESSES[:2])
     network.run(60)
     assert sell(second).status == 504
@@ -138,13 +144,15 @@ def test_correcting_a_copy_that_holds_the_token_resumes_the_sales(network):
     assert_works(first, second, corrected)
 
 
-def test_a_standalone_node_advises_to_forget_a_killed_copy(network):
-    first, copy = [network.start(each, ["h1:1"], advertise="h1:1") for each in ADDRESSES[:2]]
+def test_a_node_advises_to_forget_a_dead_peer_that_had_its_address(network):
+    first, misconfigured = [
+        network.start(each, ["h1:1"], advertise="h1:1") for each in ADDRESSES[:2]
+    ]
     network.run(5)
-    network.kill(copy.address)
+    network.kill(misconfigured.address)
     network.run(60)
 
-    forget_as_advised(copy, at=first)
+    forget_as_advised(misconfigured, at=first)
     assert_works(first)
 
 
@@ -161,7 +169,7 @@ def restart_with_a_late_heartbeat(network, node, *, receiver):
     return restarted
 
 
-def test_a_restarted_node_does_not_report_its_previous_run(network, trio):
+def test_a_restarted_node_reports_no_problem_with_its_old_id(network, trio):
     network.kill("h3:1")
     network.cut_links |= {("h1:1", "h3:1"), ("h2:1", "h3:1")}  # so that they notice it late
     network.run(0.5)
@@ -170,7 +178,7 @@ def test_a_restarted_node_does_not_report_its_previous_run(network, trio):
     assert list_problems(restarted) == []
 
 
-def test_a_node_reports_the_id_at_its_address_while_no_peer_can_forget_it(network, disks):
+def test_a_node_at_a_crashed_peers_address_recovers_after_the_peer_timeout(network, disks):
     """Both nodes crash, and only the second one's file returns, at the first one's address."""
     first, second = start_cluster(network, 2)
     network.run(3)
@@ -185,14 +193,16 @@ def test_a_node_reports_the_id_at_its_address_while_no_peer_can_forget_it(networ
     assert_works(moved)
 
 
-def test_a_late_heartbeat_keeps_a_crashed_holder_only_until_it_is_dead(network, trio):
+def test_sales_resume_after_a_restart_despite_a_late_heartbeat_of_the_old_id(network, trio):
+    """The heartbeat makes the old holder seem to run beside the new node, until it is dead."""
     assert sell(trio[2]).status == 200
     restarted = restart_with_a_late_heartbeat(network, trio[2], receiver=trio[0])
     network.run(UNTIL_DEAD_S)
     assert_works(trio[0], trio[1], restarted)
 
 
-def test_a_hanging_call_keeps_a_crashed_node_for_less_than_the_peer_timeout(network):
+def test_sales_resume_after_a_restart_despite_a_hanging_heartbeat_to_the_old_id(network):
+    """Until that heartbeat has timed out, h1 sends no other to the restarted node's address."""
     first, _ = start_cluster(network, 2)
     network.kill("h2:1")
     del network.nodes["h2:1"]  # Calls time out instead of being refused.
@@ -203,7 +213,7 @@ def test_a_hanging_call_keeps_a_crashed_node_for_less_than_the_peer_timeout(netw
     assert_works(restarted, first)
 
 
-def test_a_node_advises_to_forget_its_previous_run_if_no_peer_is_left_to_do_so(network):
+def test_a_node_advises_to_forget_its_old_id_if_no_peer_is_left_to_do_so(network):
     first, crashed = start_cluster(network, 2)
     restarted = restart_with_a_late_heartbeat(network, crashed, receiver=first)
     network.run(2)
