@@ -8,7 +8,7 @@ characters. So one customer can end up with several *spellings*:
     org%3A7    the same customer, from JavaScript's encodeURIComponent()
 
 To the nodes these are unrelated counters, so reading only one would silently miss some usage. The
-checks here raise ValueError instead, and refer the operator to the runbook to merge the counters.
+checks here raise ValueError instead, and refer the operator to the manual to merge the counters.
 """
 
 import logging
@@ -25,7 +25,7 @@ from ..names import escape_segment, strip_window
 log = logging.getLogger("counter_client")
 
 ENCODABLE = re.compile(r"[^A-Za-z0-9._-]")  # No common encoder changes the other characters.
-ADVICE = 'see "Merge two spellings of a customer" in docs/runbook.md'
+ADVICE = 'see "Merge two spellings of a customer" in docs/guides/meter-maintenance.md'
 
 
 def split(name: str) -> list[str]:
