@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 
-from tests.docs.test_docs import ROOT, UUID, find_commands
+from tests.docs.pages import ROOT, UUID, find_commands
 from tests.helpers import PROGRAM
 
 DOCUMENTED_PORTS = ["8080", "8081", "8082", "8083"]

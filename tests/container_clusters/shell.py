@@ -9,7 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.docs.test_docs import GUIDES, ROOT, find_blocks
+from tests.docs.pages import GUIDES, ROOT, find_blocks
 from tests.helpers import Process
 
 OPERATOR = 1000  # an ordinary user, and that user's group

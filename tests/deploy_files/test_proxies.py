@@ -19,7 +19,7 @@ import pytest
 from counter_client import Counters, Refused
 
 from counter.crdt.table import WriteId
-from tests.docs.test_docs import find_blocks, read
+from tests.docs.pages import find_blocks, read
 from tests.helpers import (
     DEADLINE_S,
     PROGRAM,

@@ -20,17 +20,16 @@ from counter.errors import Reason
 from counter.node import startup_checks
 from counter.node.access import Tokens
 from counter_server import ROUTES
-from tests.helpers import PROGRAM, wait_until, write_private
+from tests.docs.pages import GUIDES, ROOT, UUID, find_blocks, find_commands, read, unwrap
+from tests.helpers import wait_until, write_private
 
-ROOT = PROGRAM.parent
 DOCUMENTS = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("[!.]*/README.md")})
 TESTS = [*ROOT.glob("tests/**/test_*.py"), *ROOT.glob("client/tests/**/test_*.py")]
 CURL_COMMAND = re.compile(r"^(\$ )?curl ", re.MULTILINE)
-GUIDES = ROOT / "docs/guides"  # test_guides.py runs their commands
+# test_guides.py runs the commands of the guides.
 DOCUMENTS_WITH_CURL = [
     path for path in DOCUMENTS if path.parent != GUIDES and CURL_COMMAND.search(path.read_text())
 ]
-UUID = re.compile("[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 FIRST_PORT = 8080
 # Captures the name and the default value from a table row such as: | `--port N` | 8080 | ... |
 OPTION_ROW = re.compile(r"^\| `--([a-z-]+)[^`]*` \| *([^ ]*) *\|", re.MULTILINE)
@@ -46,31 +45,6 @@ CURL_PARSER.add_argument("url")
 
 def relative_name(path):
     return str(path.relative_to(ROOT))
-
-
-def read(name):
-    return (ROOT / name).read_text()
-
-
-def find_blocks(text, language):
-    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-
-
-def unwrap(text):
-    """Join the lines of each command that is continued with a backslash."""
-    return text.replace("\\\n", "")
-
-
-def find_commands(text):
-    """Return (command, output) for each shell example. The output is "" if none is shown."""
-    commands = []
-    for block in find_blocks(text, "sh"):
-        block = unwrap(block)
-        if block.startswith("$ "):
-            commands += re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE)
-        else:
-            commands += [(line, "") for line in block.splitlines()]
-    return commands
 
 
 def send_like_curl(nodes, command):

@@ -7,7 +7,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.container_clusters.shell import read_section
-from tests.guides import ROOT, run_in_one_shell
+from tests.docs.pages import ROOT
+from tests.guides import run_in_one_shell
 from tests.helpers import require_program, wait_until
 
 pytestmark = pytest.mark.heavy

@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from tests.docs.test_docs import ROOT, find_blocks, read
+from tests.docs.pages import ROOT, find_blocks, read
 from tests.guides import (
     FIRST_NODE,
     find_free_ports,

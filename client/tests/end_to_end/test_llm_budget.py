@@ -23,7 +23,7 @@ from counter_client import CounterError, OutOfBounds, Refused, Unreachable
 import counter_server
 from counter.cluster.protocol import SYNC
 from counter.errors import Invalid
-from tests.docs.test_docs import find_blocks, read
+from tests.docs.pages import find_blocks, read
 from tests.guides import find_free_ports
 from tests.helpers import DEADLINE_S, Client, Process, run_node, wait_until
 

@@ -12,7 +12,7 @@ from counter_client import Meter, Refused
 from counter_client.meter import is_invalid_event
 from scripted_node import response
 
-from tests.docs.test_docs import find_blocks, read
+from tests.docs.pages import find_blocks, read
 from tests.helpers import Process, run_node, run_program, wait_until, write_private
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
