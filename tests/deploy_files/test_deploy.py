@@ -328,6 +328,34 @@ def test_each_alert_fires_only_for_the_faulty_one_of_two_clusters(tmp_path):
     run_alert_tests(tests, tmp_path)
 
 
+def make_cluster_test(alert, targets, peers):
+    """Return a promtool test in which each target, given by its labels, has this many peers."""
+    series = {}
+    for labels in targets:
+        series[f"up{{{labels}}}"] = "1x20"
+        series[f'counter_peers{{{labels},state="active"}}'] = f"{peers}x20"
+    return make_alert_test(alert, series | {"up": "_"})
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "scrapes",
+    [
+        ['instance="ip-N",pod="N",service="counter"', 'instance="ip-N",pod="N",service="nodes"'],
+        ['instance="ip-N",pod="N"', 'instance="ip-N",kubernetes_pod_name="N"'],
+        ['instance="host",pod="N"'],
+    ],
+    ids=["both Services", "two kinds of discovery", "instance names the machine"],
+)
+def test_each_of_three_pods_counts_as_one_node(tmp_path, scrapes):
+    targets = [labels.replace("N", pod) for labels in scrapes for pod in "012"]
+    healthy = make_cluster_test(None, targets, peers=2)
+    healthy["promql_expr_test"][0]["exp_samples"] = []
+    separated = make_cluster_test("CounterNodesSeparated", targets, peers=1)
+    separated["promql_expr_test"][0]["exp_samples"][0]["value"] = len(targets)
+    run_alert_tests([healthy, separated], tmp_path)
+
+
 @pytest.mark.heavy
 @pytest.mark.parametrize("job", ["counter", "counter:billing"])
 def test_the_only_cluster_is_missed_by_one_alert_for_good(tmp_path, job):
@@ -424,6 +452,34 @@ def test_grafana_queries_are_valid(tmp_path):
     path = tmp_path / "rules.yaml"
     path.write_text(json.dumps({"groups": [{"name": "panels", "rules": rules}]}))
     run_program("promtool", "check", "rules", path)
+
+
+@pytest.mark.heavy
+def test_panels_add_up_a_pod_once_although_it_is_scraped_twice(tmp_path):
+    metrics = [
+        'counter_http_requests_total{route="/increments",status="200",',
+        'counter_http_requests_total{route="/increments",status="202",',
+        'counter_http_requests_total{route="/increments",status="507",',
+        'counter_http_requests_total{route="/internal/sync",status="403",',
+        "counter_replays_total{",
+    ]
+    # The job `once` scrapes two pods through one Service, and the job `twice` through both.
+    scrapes = [("once", "counter"), ("twice", "counter"), ("twice", "counter-nodes")]
+    series = [
+        {"series": f'{metric}job="{job}",service="{service}",instance="{pod}"}}', "values": "0+6x9"}
+        for metric in metrics
+        for job, service in scrapes
+        for pod in "ab"
+    ]
+    checks = []
+    for expression in list_panel_expressions():
+        if expression.startswith("sum"):
+            total = f"sum({expression})".replace("$__rate_interval", "5m")
+            ratio = f"{total.replace('$job', 'twice')} / {total.replace('$job', 'once')}"
+            checks.append({"expr": ratio, "eval_time": "9m", "exp_samples": [{"value": 1}]})
+    assert checks
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    run_alert_tests([test], tmp_path)
 
 
 def test_alerts_and_panels_use_existing_metrics(start_node, tmp_path):
