@@ -86,6 +86,17 @@ def start_prometheus(tmp_path):
         process.wait()
 
 
+def read_example(introduction):
+    """Return the YAML in alerts.yaml that follows a paragraph which ends with `introduction`."""
+    _, _, rest = ALERTS.read_text().partition(f"{introduction}\n#\n")
+    example = re.match(r"(#  .*\n)+", rest)[0]
+    return yaml.safe_load(re.sub("^#", "", example, flags=re.MULTILINE))
+
+
+def make_pod_labels(namespace):
+    return {"__meta_kubernetes_pod_label_app": "counter", "__meta_kubernetes_namespace": namespace}
+
+
 def record_usage(address, amounts):
     """Record each customer's tokens in a Meter, at a cost of 5."""
     with Counters(address, token="writer") as counters:
@@ -140,20 +151,31 @@ def test_each_alert_of_the_guide_fires_when_it_should(start_process, start_prome
 
 
 def test_the_supplied_alerts_watch_pods_once_they_are_relabeled(start_process, start_prometheus):
-    _, _, example = ALERTS.read_text().partition("relabel_configs with:")
-    relabeling = yaml.safe_load("\n".join(re.findall("^#(.*)", example, re.MULTILINE)))
-    job = {"job_name": "kubernetes-pods", "relabel_configs": relabeling}
+    job = {"job_name": "kubernetes-pods", "relabel_configs": read_example("relabel_configs with:")}
     settings = {"rule_files": ["alerts.yaml"], "scrape_configs": [job]}
     prometheus = start_prometheus(settings, yaml.safe_load(ALERTS.read_text()))
     prometheus.wait_for_alerts({("CounterNodesMissing", "counter")})
 
     node = start_process()
-    pod = {"__meta_kubernetes_pod_label_app": "counter", "__meta_kubernetes_namespace": "shop"}
-    prometheus.set_targets([node.client.address], **pod)
+    prometheus.set_targets([node.client.address], **make_pod_labels("shop"))
     prometheus.wait_for_alerts(set())
 
     node.kill()
     prometheus.wait_for_alerts({("CounterNodeDown", "counter:shop")})
+
+
+def test_the_rule_that_drops_pods_spares_other_namespaces(start_process, start_prometheus):
+    relabeling = read_example("in another namespace:") + read_example("relabel_configs with:")
+    job = {"job_name": "kubernetes-pods", "relabel_configs": relabeling}
+    settings = {"rule_files": ["alerts.yaml"], "scrape_configs": [job]}
+    prometheus = start_prometheus(settings, yaml.safe_load(ALERTS.read_text()))
+    address = start_process().client.address
+
+    prometheus.set_targets([address], **make_pod_labels("shop-test"))
+    wait_until(lambda: prometheus.query('up{job="counter:shop-test"}'))
+
+    prometheus.set_targets([address], **make_pod_labels("shop"))
+    wait_until(lambda: not prometheus.query("up"))
 
 
 def test_the_supplied_alerts_watch_pods_with_tls(start_process, start_prometheus, tmp_path):
@@ -163,8 +185,7 @@ def test_the_supplied_alerts_watch_pods_with_tls(start_process, start_prometheus
     options = ["--tls-cert", tmp_path / "node.crt", "--tls-key", tmp_path / "node.key"]
     node = start_process(*options, scheme="https")
 
-    example = re.search(r"^# +- job_name: counter:shop\n(#  .*\n)+", ALERTS.read_text(), re.M)[0]
-    jobs = yaml.safe_load(re.sub("^#", "", example, flags=re.M))
+    jobs = read_example("For the namespace `shop`:")
     settings = {"rule_files": ["alerts.yaml"], "scrape_configs": jobs}
     jobs[0].pop("scrape_interval")
     prometheus = start_prometheus(settings, yaml.safe_load(ALERTS.read_text()))
