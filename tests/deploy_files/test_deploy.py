@@ -34,12 +34,16 @@ def read_yaml(name):
 # Node options.
 
 
+def read_pod_template():
+    documents = yaml.safe_load_all((DEPLOY / "kubernetes/base/nodes.yaml").read_text())
+    stateful_set = next(document for document in documents if document["kind"] == "StatefulSet")
+    return stateful_set["spec"]["template"]
+
+
 def read_pod_options(overlay):
     """Return the variables in base/nodes.yaml, and those that the overlays add to them."""
     if overlay == "base":
-        documents = yaml.safe_load_all((DEPLOY / "kubernetes/base/nodes.yaml").read_text())
-        stateful_set = next(document for document in documents if document["kind"] == "StatefulSet")
-        return stateful_set["spec"]["template"]["spec"]["containers"][0]["env"]
+        return read_pod_template()["spec"]["containers"][0]["env"]
     layer = read_yaml(f"kubernetes/{overlay}/kustomization.yaml")
     parent_overlay = layer["resources"][0].removeprefix("../")
     changes = yaml.safe_load(layer["patches"][0]["patch"])
@@ -105,6 +109,15 @@ def test_the_tls_overlay_is_invalid_without_the_tokens_of_compose_yaml():
 def test_compose_publishes_its_ports_only_on_loopback():
     for service in read_yaml("compose.yaml")["services"].values():
         assert all(port.startswith("127.0.0.1:") for port in service["ports"])
+
+
+def test_the_pod_monitor_selects_the_pods_and_their_port():
+    monitor = read_yaml("kubernetes/pod-monitor.yaml")["spec"]
+    pod = read_pod_template()
+    [endpoint] = monitor["podMetricsEndpoints"]
+    [port] = pod["spec"]["containers"][0]["ports"]
+    assert monitor["selector"]["matchLabels"] == pod["metadata"]["labels"]
+    assert endpoint["port"] == port["name"]
 
 
 def test_systemctl_start_waits_until_the_node_is_ready_or_has_exited(start_process, monkeypatch):

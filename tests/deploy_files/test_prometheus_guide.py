@@ -164,6 +164,25 @@ def test_the_supplied_alerts_watch_pods_once_they_are_relabeled(start_process, s
     prometheus.wait_for_alerts({("CounterNodeDown", "counter:shop")})
 
 
+def test_the_supplied_alerts_watch_the_pods_of_the_pod_monitor(start_process, start_prometheus):
+    """The test translates the monitor's relabeling for Prometheus, as the Operator would."""
+    monitor = yaml.safe_load((PROJECT / "deploy/kubernetes/pod-monitor.yaml").read_text())
+    [rule] = monitor["spec"]["podMetricsEndpoints"][0]["relabelings"]
+    rule["source_labels"] = rule.pop("sourceLabels")
+    rule["target_label"] = rule.pop("targetLabel")
+    job = {"job_name": "shop/counter", "relabel_configs": [rule]}
+    settings = {"rule_files": ["alerts.yaml"], "scrape_configs": [job]}
+    prometheus = start_prometheus(settings, yaml.safe_load(ALERTS.read_text()))
+
+    node = start_process()
+    prometheus.set_targets([node.client.address], **make_pod_labels("shop"))
+    wait_until(lambda: prometheus.query("counter_build_info"))
+    prometheus.wait_for_alerts(set())
+
+    node.kill()
+    prometheus.wait_for_alerts({("CounterNodeDown", "counter:shop")})
+
+
 def test_the_rule_that_drops_pods_spares_other_namespaces(start_process, start_prometheus):
     relabeling = read_example("in another namespace:") + read_example("relabel_configs with:")
     job = {"job_name": "kubernetes-pods", "relabel_configs": relabeling}
