@@ -197,6 +197,13 @@ def test_the_rule_that_drops_pods_spares_other_namespaces(start_process, start_p
     wait_until(lambda: not prometheus.query("up"))
 
 
+def test_the_advised_rule_reports_a_cluster_that_was_never_scraped(start_process, start_prometheus):
+    settings = {"rule_files": ["clusters.yaml"], "scrape_configs": [{"job_name": "counter:shop"}]}
+    prometheus = start_prometheus(settings, read_example("in a rule file of your own:"))
+    prometheus.set_targets([start_process().client.address])
+    prometheus.wait_for_alerts({("CounterClusterMissing", "counter:billing")})
+
+
 def test_the_supplied_alerts_watch_pods_with_tls(start_process, start_prometheus, tmp_path):
     """The certificate is that of the guide to containers, which names no pod."""
     for arguments in ["authority"], ["node", "DNS:counter,DNS:localhost"]:
