@@ -1,11 +1,19 @@
-"""Makes a report with ?last=all fail if it would leave out counts that are still kept.
+"""Rejects a report with ?last=all if its period would leave out counts that the node still has.
 
-All counters in a report share one period, so ?last=all begins with the oldest window that every
-match keeps. Suppose that views/a@1d has a month of counts, and that a rate limiter then creates
-limits:bob@1d, which keeps only yesterday and today. A report of both would have two days of views,
-and nothing would show that the others are missing.
+A report reads the same windows of all its *matches*, the counters that its query selects. But each
+counter has its own *retention*, the number of past windows that the node keeps for it. So
+?last=all begins with the oldest window that every match keeps:
 
-Retentions that differ are no reason to fail, since the older windows may have no counts.
+                    12 Jan   13 Jan   14 Jan   15 Jan (today)
+    views/a@1d         5        0        2        3             keeps 400 past days
+    limits:bob@1d                        1        1             keeps 1 past day
+    ?last=all                         |-------------|
+
+The 5 is an *older count*: it is still kept, but lies before the period. A report of both counters
+would give views/a@1d a total of 5 instead of 10, and nothing would show that a part is missing.
+
+It would be simpler to reject every report whose matches differ in their retention. But if all the
+windows before the period are 0, the report is complete. So this module reads those windows.
 """
 
 from collections.abc import Iterator
@@ -16,35 +24,66 @@ from counter.api.reports.time_ranges import FixedPeriod, TimeRange, split_by_ret
 from counter.errors import Reason, Rejected
 
 
-def require_none(report: Report, time_range: TimeRange, matches: list[str]) -> None:
-    """With ?last=all, raise Rejected if a match has a count other than 0 before the time range.
+def reject_if_left_out(report: Report, time_range: TimeRange, matches: list[str]) -> None:
+    """Raise Rejected if a report has ?last=all, and one of `matches` has an older count.
 
-    The caller must not hold the store's lock.
+    Any other report passes, because its caller did not ask for all counts.
+    Do not hold the store's lock, since this function takes it, and pauses for writes.
+
+    Args:
+        time_range: The windows that the report reads.
+        matches: The names of the counters to check, which may be only a part of the report's.
     """
-    period = report.criteria.period
-    if not (period and period.is_all and isinstance(time_range, FixedPeriod)):
+    requested = report.criteria.period
+    if requested is None or not requested.is_all:
         return
+    assert isinstance(time_range, FixedPeriod), "a report with a period reads fixed windows"
 
-    start = time_range.windows.start
-    for counter in report.pace(_find_candidates(report, time_range, matches)):
-        # A written window may have been reset to 0, or have expired and await its deletion.
-        snapshot = report.store.snapshots.take(counter, report.now)
-        if any(snapshot.by_window(range(snapshot.windows.start, start)).values()):
-            since = report.store.calendar.label(time_range.suffix.width, start)
-            detail = (
-                f"not all matching counters are kept from before {since}, but {counter} has older"
-                " counts; give a narrower prefix, or export without a period and without groups,"
-                " which has everything"
-            )
-            raise Rejected(Reason.WINDOW_EXPIRED, detail, since=since, name=counter)
+    # Copying a counter is slow, so first rule out most of the matches without copying them.
+    kept_longer = _select_kept_longer(report, time_range, matches)
+    candidates = _select_written_before(report, time_range, kept_longer)
+    for counter in report.pace(candidates):
+        if _has_older_count(report, time_range, counter):
+            raise _describe_omission(report, time_range, counter)
 
 
-def _find_candidates(report: Report, period: FixedPeriod, matches: list[str]) -> Iterator[str]:
-    """Yield the matches that are kept for longer than a period, and were written before it."""
-    for retention, counters in split_by_retention(report, period.suffix, matches):
-        if retention < len(period.windows):  # The period also has the current window.
-            continue
-        for chunk in report.pace(batched(counters, report.chunk_size, strict=False)):
-            with report.store.snapshots.view() as view:
-                written = list(view.select_written_before(chunk, period.windows.start))
-            yield from written
+def _select_kept_longer(report: Report, period: FixedPeriod, counters: list[str]) -> list[str]:
+    """Return the counters whose retention reaches back further than `period`."""
+    past_windows = len(period.windows) - 1  # Like a retention, this omits the current window.
+    kept_longer = []
+    for retention, names in split_by_retention(report, period.suffix, counters):
+        if retention > past_windows:
+            kept_longer += names
+    return kept_longer
+
+
+def _select_written_before(
+    report: Report, period: FixedPeriod, counters: list[str]
+) -> Iterator[str]:
+    """Yield the counters that have been written in any window before `period`."""
+    for chunk in report.pace(batched(counters, report.chunk_size, strict=False)):
+        with report.store.snapshots.view() as view:
+            written = list(view.select_written_before(chunk, period.windows.start))
+        yield from written  # Only now, because the view holds the store's lock.
+
+
+def _has_older_count(report: Report, period: FixedPeriod, counter: str) -> bool:
+    """Return whether a counter has a window before `period` that is still kept, and is not 0.
+
+    An earlier write does not prove that. Its window may have been reset to 0, or may have expired
+    without having been deleted yet.
+    """
+    snapshot = report.store.snapshots.take(counter, report.now)
+    older_windows = range(snapshot.windows.start, period.windows.start)
+    return any(snapshot.by_window(older_windows).values())
+
+
+def _describe_omission(report: Report, period: FixedPeriod, counter: str) -> Rejected:
+    """Return the error for a report whose `period` leaves out older counts of `counter`."""
+    since = report.store.calendar.label(period.suffix.width, period.windows.start)
+    detail = (
+        f"not all matching counters are kept from before {since}, but {counter} has older"
+        " counts; give a narrower prefix, or export without a period and without groups,"
+        " which has everything"
+    )
+    return Rejected(Reason.WINDOW_EXPIRED, detail, since=since, name=counter)

@@ -64,7 +64,7 @@ def read_export(report: Report, matches: list[str]) -> Iterable[Snapshot]:
     time_range = time_ranges.choose(report, matches)
     if time_range is None:
         return []
-    older_counts.require_none(report, time_range, matches)
+    older_counts.reject_if_left_out(report, time_range, matches)
     if group_of := report.criteria.group_of:
         return _read_groups(report, time_range, group_of, matches, start="")
     chunks = _copy_chunks(report, time_range, scan_chunks(report), _split_singly)
@@ -122,7 +122,7 @@ def _copy_chunks(
             time_range.check(matches)
 
         if not report.is_export:  # An export has checked all of its matches before its first byte.
-            older_counts.require_none(report, time_range, matches)
+            older_counts.reject_if_left_out(report, time_range, matches)
         yield copies
         if remaining == 0:
             return
