@@ -3,7 +3,6 @@
 import contextlib
 import http.client
 import os
-import random
 import re
 import signal
 import socket
@@ -19,6 +18,7 @@ import pytest
 from counter_client import Counters, Refused
 
 from counter.crdt.table import WriteId
+from tests.deploy_files.ports import find_free_port
 from tests.docs.pages import find_blocks, read
 from tests.helpers import (
     DEADLINE_S,
@@ -39,9 +39,6 @@ TOKENS = "write owner\ncount - views/@1d\nread - views/"
 OWNER = {"Authorization": "Bearer owner"}
 NAMES = [f"views/{number}@1d" for number in range(20)]
 LARGE_BATCH = {f"counter-{number}": 1 for number in range(100)}
-# These are below the ephemeral range, so that no other socket takes one before its server starts.
-# The order is random because several test processes may be running.
-PORTS = iter(random.sample(range(11_000, 20_000), k=9000))
 
 APACHE_MODULES = ["mpm_event", "authz_core", "proxy", "proxy_http"]
 APACHE_CONFIG = """
@@ -69,13 +66,6 @@ AWKWARD_NAMES = [
 ]
 NAMES_WITH_EMPTY_SEGMENTS = ["a//b", "/a/b", "a/b/", "/"]
 NAMES_WITH_DOT_SEGMENTS = ["a/../b", "a/./b", "./a", "a/b/..", "../increment/b"]
-
-
-def find_free_port():
-    for port in PORTS:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
-    raise AssertionError("no port is free")
 
 
 def is_listening(port):
