@@ -120,6 +120,16 @@ class Page:
             event = {"type": kind, "touchPoints": points}
             self.browser.execute_cdp_cmd("Input.dispatchTouchEvent", event)
 
+    def scroll_to(self, top):
+        """Scroll, and wait until the page has come to rest."""
+        script = """addEventListener("scrollend", () => arguments[1](), {once: true});
+            scroll(0, arguments[0])"""
+        self.browser.execute_async_script(script, top)
+
+    @property
+    def scroll_top(self):
+        return self.browser.execute_script("return scrollY")
+
     def focus(self, selector):
         self.browser.execute_script("arguments[0].focus()", self.find(selector))
 
