@@ -4,6 +4,7 @@ import {ApiError, request} from "dashboard/api.js";
 
 // Pausing 15 times as long as a run takes keeps the node busy for at most 6% of the time.
 const PAUSE_PER_RUN_TIME = 15;
+const MIN_COST_MS = 10; // A browser with a coarse clock may measure 0, which never doubles.
 
 /** Repeats a task while the tab is visible. The longer the task takes, the longer the pauses. */
 export class Poller {
@@ -32,9 +33,9 @@ export class Poller {
 
   /**
    * Cancel any run that is in progress, and run the task now unless the tab is hidden. Only the
-   * timer passes `previousRunMs`. Other runs may be for a new view, whose first run is often slow.
+   * timer passes `previousCostMs`. Other runs may be for a new view, which has another cost.
    */
-  async restart(previousRunMs = 0) {
+  async restart(previousCostMs = null) {
     this.stop();
     if (document.hidden) return;
 
@@ -44,7 +45,7 @@ export class Poller {
     await this.#runTask(cancellation);
 
     if (!cancellation.aborted) {
-      this.#scheduleNextRun(performance.now() - startedAt, previousRunMs);
+      this.#scheduleNextRun(performance.now() - startedAt, previousCostMs);
     }
   }
 
@@ -70,11 +71,19 @@ export class Poller {
     }
   }
 
-  #scheduleNextRun(runMs, previousRunMs) {
-    // Use the faster of the last two runs, so that a single slow run does not delay the next one.
-    const typicalRunMs = Math.min(runMs, previousRunMs);
-    const wantedPauseMs = Math.max(PAUSE_PER_RUN_TIME * typicalRunMs, this.#minPauseMs);
-    const pauseMs = Math.min(wantedPauseMs, this.#maxPauseMs);
-    this.#timer = setTimeout(() => this.restart(runMs), pauseMs);
+  /**
+   * The time of a run only estimates its *cost* to the node, since it includes any wait for a
+   * stalled node. Taken in full, a few short stalls would stop the numbers for most of a minute. So
+   * the estimate falls at once, but at most doubles from one run to the next.
+   */
+  #scheduleNextRun(runMs, previousCostMs) {
+    const isFirstRun = previousCostMs === null;
+    const maxCostMs = isFirstRun ? Infinity : 2 * Math.max(previousCostMs, MIN_COST_MS);
+    const costMs = Math.min(runMs, maxCostMs);
+
+    // The first run of a view is often far slower than the others, so it earns no longer pause.
+    const wantedPauseMs = isFirstRun ? 0 : PAUSE_PER_RUN_TIME * costMs;
+    const pauseMs = Math.min(Math.max(wantedPauseMs, this.#minPauseMs), this.#maxPauseMs);
+    this.#timer = setTimeout(() => this.restart(costMs), pauseMs);
   }
 }
