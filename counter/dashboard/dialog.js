@@ -2,6 +2,11 @@
 
 import {byId, create} from "dashboard/dom.js";
 
+// After Back, a dialog would offer to change a counter that the page no longer shows.
+window.addEventListener("popstate", () => {
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+});
+
 /**
  * Open a dialog that shows a message, or that asks the user to confirm an action.
  *

@@ -80,7 +80,7 @@ def test_model_is_shown_as_it_was_written(page, node):
     page.wait_for(".page h2", "tokens/*/openai/gpt-4o")
     page.click("a.name", "acme/openai/gpt-4o")
     page.click(".delete")
-    page.wait_for("dialog h2", "Delete tokens/acme/openai/gpt-4o@1mo?")
+    page.wait_for("dialog h2", "Delete tokens/acme/openai%2Fgpt-4o@1mo?")
 
 
 @pytest.mark.parametrize(
