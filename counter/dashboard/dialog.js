@@ -1,5 +1,6 @@
 // Modal dialogs, which are copies of the template in index.html.
 
+import {WRITE_TIMEOUT_MS} from "dashboard/api.js";
 import {byId, create} from "dashboard/dom.js";
 
 // After Back, a dialog would offer to change a counter that the page no longer shows.
@@ -15,8 +16,9 @@ window.addEventListener("popstate", () => {
  *   fields     optional form controls, by their labels
  *   verb       the label of the button that runs the action
  *   action     an optional async function; if it fails, the dialog shows the error. It receives an
- *              AbortSignal, which aborts if the user closes the dialog.
- *   onSuccess  an optional function that is called once the action is done and the dialog is closed
+ *              AbortSignal, which aborts if the user closes the dialog or leaves the page, or
+ *              after a timeout.
+ *   onSuccess  an optional function that receives the action's result once the dialog is closed
  */
 export function openDialog({title, text, fields = {}, verb = "", action, onSuccess}) {
   const dialog = byId("dialog").content.firstElementChild.cloneNode(true);
@@ -43,19 +45,26 @@ export function openDialog({title, text, fields = {}, verb = "", action, onSucce
 
 async function runAction(dialog, action, onSuccess) {
   const cancellation = new AbortController();
-  dialog.addEventListener("close", () => cancellation.abort());
+  const cancel = () => cancellation.abort();
+  dialog.addEventListener("close", cancel);
+  // After a reload, this page runs on until a stalled node has sent the new one. The node drops a
+  // late request only if its caller has disconnected, so give up as soon as the reload begins.
+  window.addEventListener("beforeunload", cancel);
+  const signal = AbortSignal.any([cancellation.signal, AbortSignal.timeout(WRITE_TIMEOUT_MS)]);
 
   const confirmButton = dialog.querySelector(".confirm");
   confirmButton.disabled = true;
   try {
-    await action(cancellation.signal);
+    const result = await action(signal);
     dialog.close();
-    onSuccess?.();
+    onSuccess?.(result);
   } catch (error) {
     dialog.querySelector(".error").textContent = error.message;
     confirmButton.disabled = false;
     // The user must see the error even if they closed the dialog while the action was running.
     if (!dialog.open) show(dialog);
+  } finally {
+    window.removeEventListener("beforeunload", cancel);
   }
 }
 
