@@ -1,4 +1,4 @@
-"""Drives the dashboard in Chromium, through Selenium."""
+"""Drives the dashboard through Selenium. The methods that send CDP commands need Chromium."""
 
 import contextlib
 
