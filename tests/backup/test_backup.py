@@ -26,6 +26,7 @@ def run_in_process_of_its_own(line, **options):
     return subprocess.run([*COMMAND, *line.split()], **options)
 
 
+@pytest.mark.quick
 def test_backup_of_a_running_node_says_when_the_counts_were_saved(run, running):
     result = run("backup new.db --data a.db")
     assert result.status == 0
@@ -220,6 +221,7 @@ def test_script_for_kubernetes_keeps_only_a_complete_download(stopped, kubectl, 
 # Export
 
 
+@pytest.mark.quick
 def test_export_equals_that_of_the_node(run, start_node):
     node = start_node(data="a.db")
     batch = {"orders": 42, "views@1d": 7, "users@1d:unique": "alice"}

@@ -40,6 +40,7 @@ def assert_refuses(run, line, message):
     assert read_files() == before
 
 
+@pytest.mark.quick
 def test_restore_replaces_the_counts_and_can_be_undone(run):
     result = run("restore backup.db --data a.db")
     assert (result.status, count_orders("a.db")) == (0, 42)
@@ -128,6 +129,7 @@ def test_check_changes_nothing(run, data):
     assert read_files() == before
 
 
+@pytest.mark.quick
 @with_and_without_check
 @pytest.mark.parametrize(
     "damage",

@@ -4,6 +4,8 @@ import json
 import logging
 import sys
 
+import pytest
+
 from counter.process.logs import JsonFormatter, TextFormatter
 
 TIME = 1_700_000_000.25  # 2023-11-14, 22:13:20.250 UTC
@@ -23,12 +25,14 @@ def test_text_timestamps_are_utc():
     assert line == "2023-11-14T22:13:20.250Z INFO counter.peers: peer lost: addr=h1:1"
 
 
+@pytest.mark.quick
 def test_control_characters_are_escaped():
     """Unescaped line breaks would let clients and peers forge log lines."""
     line = TextFormatter().format(make_record("path=%s", "/\r\n2023\u2028\x1b[1m"))
     assert line.endswith(r"path=/\r\n2023\u2028\x1b[1m")
 
 
+@pytest.mark.quick
 def test_json_has_one_object_per_message():
     record = make_record("peer lost: addr=%s silent_s=%.1f %s", "h1:1", 2.04, "more")
     assert json.loads(JsonFormatter().format(record)) == {

@@ -52,12 +52,14 @@ def jobs(threads):
     jobs.may_end.set()
 
 
+@pytest.mark.quick
 def test_a_slow_job_occupies_only_one_worker(jobs):
     jobs.start("slow")
     jobs.pool.submit("slow")
     jobs.start("other")
 
 
+@pytest.mark.quick
 def test_submissions_of_a_running_job_are_coalesced_into_one_more_run(jobs):
     jobs.start("slow")
     for _ in range(3):
@@ -92,6 +94,7 @@ def test_a_repeated_task_runs_again_after_it_has_failed(threads, caplog):
     caplog.clear()
 
 
+@pytest.mark.quick
 def test_stop_wakes_and_joins_every_kind_of_thread(threads, jobs):
     threads.repeat("test-pausing", lambda: None, pause_s=9999)
     jobs.start("a")
