@@ -14,6 +14,9 @@ nox.options.reuse_venv = "yes"
 PINNED = ("--constraint", ".ci/constraints.txt")
 # Tests wait for nodes about half of the time, so it takes four workers to keep two cores busy.
 PYTEST = ("-m", "pytest", "-q", "-n", "4")
+# Include the heavy tests, skip none for lack of a program, and print the slowest.
+EVERYTHING = ("-m", "heavy or not heavy", "--require-all", "--durations", "15")
+SCENARIOS = "tests/scenarios"
 
 # This folder lasts for one run of nox.
 temporary_folder = tempfile.TemporaryDirectory(prefix="counter-tools-")
@@ -62,7 +65,7 @@ def format_(session: nox.Session) -> None:
 
 @nox.session(default=False, tags=["ci"])
 def all_tests(session: nox.Session) -> None:
-    """Run all tests, including the heavy ones and Windows nodes under Wine. Needs root."""
+    """Run all tests but the simulation, with the heavy ones and Windows under Wine. Needs root."""
     session.install(*PINNED, "--editable", ".[test,heavy]")
     image = TOOLS / "image"
     session.run_install(".ci/install-base-image", image, external=True)
@@ -73,16 +76,16 @@ def all_tests(session: nox.Session) -> None:
     session.run_install(*create, "--prefix", geckodriver, "geckodriver", external=True)
 
     path = f"{windows}/bin:{image}/bin:{os.environ['PATH']}:{geckodriver}/bin"
-    options = ["--require-all", "-m", "heavy or not heavy"]
+    options = [*EVERYTHING, "--ignore", SCENARIOS]
     session.run("python", *PYTEST, *options, *session.posargs, env={"PATH": path})
 
 
 @nox.session(default=False, tags=["ci"])
-def races(session: nox.Session) -> None:
-    """Run the simulated scenarios under the race detector."""
+def simulation(session: nox.Session) -> None:
+    """Run all simulated scenarios, random schedules and mutations, under the race detector."""
     session.install(*PINNED, "--editable", ".[test]")
-    options = ["--require-all", "-o", "usefixtures=race_detector"]
-    session.run("python", *PYTEST, *options, "tests/scenarios")
+    options = [*EVERYTHING, "-o", "usefixtures=race_detector", SCENARIOS]
+    session.run("python", *PYTEST, *options, *session.posargs)
 
 
 # Helpers
