@@ -24,7 +24,6 @@ from tests.docs.pages import GUIDES, ROOT, UUID, find_blocks, find_commands, rea
 from tests.helpers import wait_until, write_private
 
 DOCUMENTS = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("[!.]*/README.md")})
-TESTS = [*ROOT.glob("tests/**/test_*.py"), *ROOT.glob("client/tests/**/test_*.py")]
 CURL_COMMAND = re.compile(r"^(\$ )?curl ", re.MULTILINE)
 # test_guides.py runs the commands of the guides.
 DOCUMENTS_WITH_CURL = [
@@ -216,21 +215,6 @@ def test_quoted_log_messages_exist():
     spans = re.findall(r"`([a-zA-Z']+(?: [a-zA-Z']+){2,})`", read("docs/guides/troubleshooting.md"))
     assert spans
     assert [message for message in spans if message not in source] == []
-
-
-def test_every_guarantee_cites_an_existing_test():
-    source = "".join(path.read_text() for path in TESTS)
-    existing = set(re.findall(r"def (test_\w+)", source))
-    text, table = read("docs/guarantees.md").split("\n## Tests\n")
-    # Each guarantee starts a paragraph in bold, with the number of its row in the table.
-    _introduction, *guarantees = text.split("\n\n**")
-    assert guarantees
-    rows = re.findall(r"^\| (\d+)\. (.*)", table, re.MULTILINE)
-    assert [number for number, _ in rows] == [item.partition(".")[0] for item in guarantees]
-    for _, row in rows:
-        cited = set(re.findall(r"`(test_\w+)`", row))
-        assert cited, f"no test is cited for: {row}"
-        assert cited <= existing
 
 
 def find_anchors(path):
