@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.helpers import run_node
-from tests.structure.test_layers import FILES, ROOT
+from tests.structure.source_files import FILES, ROOT
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("race_detector")]
 

@@ -1,4 +1,4 @@
-"""Queued writes and their connections. simulation/test_admission.py has the rules of the queue."""
+"""Queued writes and their connections. scenarios/test_admission.py has the rules of the queue."""
 
 import json
 import socket
