@@ -30,7 +30,7 @@ from tests.helpers import (
     wait_until,
     write_private,
 )
-from tests.page_views.test_public_page import serve_site
+from tests.page_views.website import serve_site
 
 pytestmark = pytest.mark.heavy
 
