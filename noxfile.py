@@ -12,6 +12,7 @@ import nox
 nox.options.reuse_venv = "yes"
 
 PINNED = ("--constraint", ".ci/constraints.txt")
+BIOME = ("npx", "--yes", "@biomejs/biome@2.6.13")  # conda-forge has only older versions.
 # Tests wait for nodes about half of the time, so it takes four workers to keep two cores busy.
 PYTEST = ("-m", "pytest", "-q", "-n", "4")
 # Include the heavy tests, skip none for lack of a program, and print the slowest.
@@ -32,7 +33,7 @@ def lint(session: nox.Session) -> None:
     install_linters(session)
     session.run("ruff", "check")
     session.run("ruff", "format", "--check")
-    session.run("biome", "ci", "--error-on-warnings")
+    session.run(*BIOME, "ci", "--error-on-warnings", external=True)
     session.run("shellcheck", *find_shell_scripts(session))
     session.run("actionlint")
 
@@ -60,7 +61,7 @@ def format_(session: nox.Session) -> None:
     install_linters(session)
     session.run("ruff", "check", "--select=I", "--fix")
     session.run("ruff", "format")
-    session.run("biome", "format", "--write")
+    session.run(*BIOME, "format", "--write", external=True)
 
 
 @nox.session(default=False, tags=["ci"])
