@@ -27,7 +27,9 @@ def describe_unsafe_setup(peers: PeerTable) -> str | None:
     again. Nothing can stop those second sales, so the cluster has to refuse the first ones. That
     goes on while such a node has just left, because it may be restarting.
     """
-    others = [peer.member for peer in peers.current() + peers.expected_back()]
+    # A node that has left this node's own address is back: this node is its next run.
+    away = [peer for peer in peers.expected_back() if peer.address != peers.own.address]
+    others = [peer.member for peer in peers.current() + away]
     addresses = [member.address for member in (peers.own, *others) if member.restarts_alone]
     if not others or not addresses:
         return None

@@ -150,8 +150,8 @@ def test_strict_limits_work_once_the_first_node_has_a_file_or_seeds(network, cha
     else:
         network.start("h1:1", seeds=["h2:1", "h3:1"])
     network.run(3)
-    assert chain[2].request(SELL).status == 200
-    assert list_problems(chain[2]) == []
+    assert [node.request(SELL).status for node in network.alive()] == [200] * 3
+    assert [list_problems(node) for node in network.alive()] == [[]] * 3
 
 
 def test_strict_writes_without_a_limit_work_and_cause_no_report(chain):
