@@ -77,12 +77,12 @@ export class Poller {
    * the estimate falls at once, but at most doubles from one run to the next.
    */
   #scheduleNextRun(runMs, previousCostMs) {
-    const isFirstRun = previousCostMs === null;
-    const maxCostMs = isFirstRun ? Infinity : 2 * Math.max(previousCostMs, MIN_COST_MS);
+    const maxCostMs = 2 * Math.max(previousCostMs ?? Infinity, MIN_COST_MS);
     const costMs = Math.min(runMs, maxCostMs);
 
-    // The first run of a view is often far slower than the others, so it earns no longer pause.
-    const wantedPauseMs = isFirstRun ? 0 : PAUSE_PER_RUN_TIME * costMs;
+    // Use the lower of the last two estimates, so that a single slow run does not delay the next
+    // one. The first run of a view is often such a run.
+    const wantedPauseMs = PAUSE_PER_RUN_TIME * Math.min(costMs, previousCostMs ?? 0);
     const pauseMs = Math.min(Math.max(wantedPauseMs, this.#minPauseMs), this.#maxPauseMs);
     this.#timer = setTimeout(() => this.restart(costMs), pauseMs);
   }
