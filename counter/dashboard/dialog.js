@@ -3,9 +3,12 @@
 import {WRITE_TIMEOUT_MS} from "dashboard/api.js";
 import {byId, create} from "dashboard/dom.js";
 
-// After Back, a dialog would offer to change a counter that the page no longer shows.
+// After Back, a dialog would offer to change a counter that the page no longer shows. One whose
+// action is running stays, because closing it would cancel a change that the user has confirmed.
 window.addEventListener("popstate", () => {
-  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+  for (const dialog of document.querySelectorAll("dialog:not(:has(.confirm:disabled))")) {
+    dialog.close();
+  }
 });
 
 /**

@@ -25,6 +25,11 @@ def confirm_delete(page):
     page.click(".confirm")
 
 
+set_or_delete = pytest.mark.parametrize(
+    "confirm", [lambda page: confirm_set(page, 100), confirm_delete], ids=["set", "delete"]
+)
+
+
 def wait_until_late(began_at):
     wait_until(lambda: time.monotonic() > began_at + writes.ABANDONED_AFTER_S)
 
@@ -54,9 +59,7 @@ class Stall:
         wait_until(lambda: self.has_ended)
 
 
-@pytest.mark.parametrize(
-    "confirm", [lambda page: confirm_set(page, 100), confirm_delete], ids=["set", "delete"]
-)
+@set_or_delete
 def test_cancelled_edit_is_dropped_by_a_node_that_resumes(page, cluster, monkeypatch, confirm):
     stalled, other, _ = cluster
     stall = Stall(writes.commit)
@@ -89,7 +92,8 @@ def test_edit_is_not_sent_to_a_node_that_has_already_stalled(page, node):
     assert node.count("stock?fresh=true") == 0
 
 
-def test_edit_is_dated_from_the_click(page, node, monkeypatch):
+@set_or_delete
+def test_edit_is_dated_from_the_click(page, node, monkeypatch, confirm):
     """A stall delays GET /time, so the time in its response would make the edit look recent."""
     dates, commit = [], writes.commit
 
@@ -99,12 +103,32 @@ def test_edit_is_dated_from_the_click(page, node, monkeypatch):
 
     monkeypatch.setattr(writes, "commit", note_date)
     page.open(node, "counter=stock")
-    with page.hold_requests("*/time"):
-        confirm_set(page, 100)
+    with page.hold_requests(f"{node.url}/*"):
+        confirm(page)
         after_click = time.time()
         wait_until_late(time.monotonic())
-    page.wait_for_total(100)  # The user is still waiting, so the late edit counts.
+    wait_until(lambda: not page.read_all("dialog"))  # The user has waited, so the edit counts.
     assert dates[0] <= after_click
+
+
+def test_deletion_does_not_depend_on_a_listing(page, node):
+    node.post("/increment/stock")
+    page.open(node, "counter=stock")
+    with page.hold_requests("*/counts*"):
+        confirm_delete(page)
+        wait_until(lambda: node.count("stock") == 0)
+
+
+def test_back_does_not_cancel_a_confirmed_edit(page, node):
+    node.post("/increments", json={"orders": 1, "stock": 2})
+    page.open(node)
+    page.click(".tile h2 a", "stock")
+    with page.hold_requests("*/time"):
+        confirm_set(page, 100)
+        page.browser.back()
+        wait_until(lambda: "stock" not in page.browser.current_url)
+    wait_until(lambda: not page.read_all("dialog"))
+    assert node.count("stock") == 100
 
 
 def test_edit_is_given_up_when_the_user_reloads(page, node, monkeypatch):
