@@ -7,6 +7,12 @@ import pytest
 from tests.helpers import DEADLINE_S, UNREACHABLE, Client, get_problem, wait_until
 
 
+@pytest.fixture
+def first_node(start_node, tmp_path):
+    """Give the cluster's node without seeds a data file, or all nodes would refuse the limits."""
+    return start_node(data=str(tmp_path / "first.db"))
+
+
 @pytest.mark.quick
 def test_racing_callers_at_all_nodes_get_exactly_the_limit(cluster):
     def order(number):
