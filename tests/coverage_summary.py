@@ -12,6 +12,8 @@ def format_summary(root):
     measurement = coverage.Coverage()
     measurement.load()
     files = measurement.get_data().measured_files()
+    if not files:
+        return []  # A run that was interrupted has saved nothing.
 
     files_by_part = defaultdict(list)
     for file in files:
