@@ -16,10 +16,13 @@ function saveScroll() {
   history.replaceState({...history.state, scrollY: window.scrollY}, "");
 }
 
-/** Call this when the user follows a link to another page, which begins at the top. */
-export function scrollToNewPage() {
-  saveScroll(); // The user may click before the page has come to rest.
-  shownHash = null; // Firefox reports the next scroll before it leaves the current entry.
+/** Call this when the user follows a link to the page at `hash`, which begins at the top. */
+export function scrollToNewPage(hash) {
+  // A link to the current page makes no new entry, so there is no position to return to.
+  if (new URL(hash, location).hash !== location.hash) {
+    saveScroll(); // The user may click before the page has come to rest.
+    shownHash = null; // Firefox reports the next scroll before it leaves the current entry.
+  }
   window.scroll(0, 0);
 }
 
