@@ -9,6 +9,7 @@ import enum
 import re
 import sys
 from collections.abc import Iterator
+from types import FrameType
 from typing import NoReturn
 
 import click
@@ -46,6 +47,16 @@ def fail(status: ExitStatus, *messages: object) -> NoReturn:
     for message in messages:
         warn(message)
     sys.exit(status)
+
+
+def raise_interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
+    """Handle a signal by raising KeyboardInterrupt, and from then on hide errors in finalizers.
+
+    The exception can be raised inside a finalizer. It can also cut a constructor short, so that the
+    object's finalizer misses an attribute. In both cases, Python would print a traceback.
+    """
+    sys.unraisablehook = lambda _error: None
+    raise KeyboardInterrupt
 
 
 @contextlib.contextmanager

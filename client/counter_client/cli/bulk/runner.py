@@ -29,7 +29,7 @@ import click
 from ...errors import CounterError, NotCounted, Refused
 from ...problems import Problem
 from ..base import Command
-from ..failures import ExitStatus, Stop, describe_error, fail, status_of
+from ..failures import ExitStatus, Stop, describe_error, fail, raise_interrupt, status_of
 from ..output import excerpt, show_progress, warn
 from .barriers import wait_until_safe
 from .client import BulkClient
@@ -164,7 +164,7 @@ class BulkCommand(Command):
     @override
     def run(self, ctx: click.Context) -> None:
         runner = ctx.params["runner"] = Runner(ctx.params.pop("counters"), self.wording)
-        previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+        previous_handler = signal.signal(signal.SIGTERM, raise_interrupt)
         try:
             runner.run(partial(super().run, ctx))
         finally:
