@@ -184,6 +184,19 @@ def test_the_javascript_example_keeps_an_event_after_a_400_from_a_proxy(scripted
 
 
 @pytest.mark.heavy
+@pytest.mark.parametrize(
+    "responses",
+    [
+        [response(302, Location="/login"), response(200, content_type="text/html")],
+        [response(200, {"message": "under maintenance"})],
+    ],
+    ids=["login page", "JSON"],
+)
+def test_the_javascript_example_keeps_an_event_after_a_200_from_a_proxy(scripted_node, responses):
+    assert record_in_javascript(str(scripted_node(*responses))) == "retry"
+
+
+@pytest.mark.heavy
 def test_the_javascript_example_keeps_an_event_at_a_node_without_a_data_file():
     with run_node() as node:
         assert record_in_javascript(node.url) == "retry"
