@@ -55,8 +55,14 @@ def raise_interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
     The exception can be raised inside a finalizer. It can also cut a constructor short, so that the
     object's finalizer misses an attribute. In both cases, Python would print a traceback.
     """
-    sys.unraisablehook = lambda _error: None
+    sys.unraisablehook = _warn_if_signal_was_missed
     raise KeyboardInterrupt
+
+
+def _warn_if_signal_was_missed(error: sys.UnraisableHookArgs) -> None:
+    # Python discards an exception from a finalizer, so this one has not stopped the command.
+    if error.exc_type is KeyboardInterrupt:
+        warn("missed a signal; if this keeps running, send another")
 
 
 @contextlib.contextmanager

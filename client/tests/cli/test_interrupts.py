@@ -26,7 +26,8 @@ main()
 
 # http.client calls this constructor just after it has sent a request. Its class has a finalizer.
 CONSTRUCTOR = "SocketIO.__init__"
-FINALIZER = "finalize.__call__"  # urllib3 closes its connections with weakref.finalize.
+# These run after each response, and when urllib3 drops its connections at the command's end.
+FINALIZERS = ["HTTPResponse.close", "finalize.__call__"]
 
 pytestmark = pytest.mark.usefixtures("run")  # It sets the variables that a subprocess needs.
 
@@ -54,10 +55,12 @@ def test_a_signal_in_a_constructor_stops_an_import_with_one_line(number):
     assert advice.startswith("counter: nothing was imported; ")
 
 
-def test_ctrl_c_in_a_finalizer_after_a_write_prints_no_error(scripted_node):
+@pytest.mark.parametrize("finalizer", FINALIZERS)
+def test_ctrl_c_that_is_lost_in_a_finalizer_is_reported_in_one_line(scripted_node, finalizer):
     node = scripted_node(COUNTED)
-    result = interrupt(FINALIZER, signal.SIGINT, "incr", "x", "--servers", node)
-    assert (result.returncode, result.stderr) == (0, "")
+    result = interrupt(finalizer, signal.SIGINT, "incr", "x", "--servers", node)
+    assert result.stderr == "counter: missed a signal; if this keeps running, send another\n"
+    assert result.returncode == 0
     assert "7" in result.stdout.splitlines()
 
 
