@@ -50,19 +50,19 @@ def fail(status: ExitStatus, *messages: object) -> NoReturn:
 
 
 def raise_interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
-    """Handle a signal by raising KeyboardInterrupt, and from then on hide errors in finalizers.
+    """Handle a signal by raising KeyboardInterrupt, and from then on hide finalizers' tracebacks.
 
     The exception can be raised inside a finalizer. It can also cut a constructor short, so that the
-    object's finalizer misses an attribute. In both cases, Python would print a traceback.
+    object's finalizer misses an attribute. In both cases, Python would print a traceback. In the
+    first, it also discards the exception, so the user is told to interrupt the command again.
     """
     sys.unraisablehook = _warn_if_signal_was_missed
     raise KeyboardInterrupt
 
 
 def _warn_if_signal_was_missed(error: sys.UnraisableHookArgs) -> None:
-    # Python discards an exception from a finalizer, so this one has not stopped the command.
     if error.exc_type is KeyboardInterrupt:
-        warn("missed a signal; if this keeps running, send another")
+        warn("missed an interrupt; if the command goes on, interrupt it again")
 
 
 @contextlib.contextmanager

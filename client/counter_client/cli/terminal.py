@@ -97,7 +97,9 @@ class ProgressLine:
         self._count_done = count_done if total else lambda: 0
         self._has_ended = threading.Event()
         self._thread = threading.Thread(target=self._draw_until_ended, name="progress", daemon=True)
-        self._lock = threading.Lock()  # guards the terminal's last line, and `_is_drawn`
+        # Guards the terminal's last line, and `_is_drawn`. It is reentrant, because the warning
+        # about a missed interrupt can come in the middle of another warning.
+        self._lock = threading.RLock()
         self._is_drawn = False
 
     def __enter__(self) -> Self:

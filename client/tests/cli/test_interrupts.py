@@ -5,6 +5,8 @@ import subprocess
 import sys
 
 import pytest
+from counter_client.cli import output
+from counter_client.cli.terminal import ProgressLine
 from scripted_node import COUNTED
 
 # Runs the command, and sends it a signal on entering the function with the given qualified name.
@@ -26,8 +28,7 @@ main()
 
 # http.client calls this constructor just after it has sent a request. Its class has a finalizer.
 CONSTRUCTOR = "SocketIO.__init__"
-# These run after each response, and when urllib3 drops its connections at the command's end.
-FINALIZERS = ["HTTPResponse.close", "finalize.__call__"]
+FINALIZER = "finalize.__call__"  # urllib3 closes its connections with weakref.finalize.
 
 pytestmark = pytest.mark.usefixtures("run")  # It sets the variables that a subprocess needs.
 
@@ -55,13 +56,21 @@ def test_a_signal_in_a_constructor_stops_an_import_with_one_line(number):
     assert advice.startswith("counter: nothing was imported; ")
 
 
-@pytest.mark.parametrize("finalizer", FINALIZERS)
-def test_ctrl_c_that_is_lost_in_a_finalizer_is_reported_in_one_line(scripted_node, finalizer):
+def test_ctrl_c_that_is_lost_in_a_finalizer_is_reported_in_one_line(scripted_node):
     node = scripted_node(COUNTED)
-    result = interrupt(finalizer, signal.SIGINT, "incr", "x", "--servers", node)
-    assert result.stderr == "counter: missed a signal; if this keeps running, send another\n"
+    result = interrupt(FINALIZER, signal.SIGINT, "incr", "x", "--servers", node)
+    (advice,) = result.stderr.splitlines()
+    assert advice == "counter: missed an interrupt; if the command goes on, interrupt it again"
     assert result.returncode == 0
     assert "7" in result.stdout.splitlines()
+
+
+def test_a_finalizer_can_warn_in_the_middle_of_another_warning(monkeypatch, capsys):
+    line = ProgressLine("Importing", None, lambda: 0)
+    monkeypatch.setattr(output, "progress_lines", [line])
+    with line.hidden():  # as in the other warning
+        output.warn("missed an interrupt")
+    assert capsys.readouterr().err == "counter: missed an interrupt\n"
 
 
 def test_a_background_job_ignores_ctrl_c(scripted_node):
