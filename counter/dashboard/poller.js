@@ -10,10 +10,10 @@ const MIN_COST_MS = 10; // A browser with a coarse clock may measure 0, which ne
 export class Poller {
   #task;
   #onError;
-  #minPauseMs;
-  #maxPauseMs;
+  #pauseLimits;
   #timeoutMs;
-  #timer = null;
+  #previousCostMs = null; // See planNextRun().
+  #timer;
   #currentRun = new AbortController();
 
   /**
@@ -26,32 +26,40 @@ export class Poller {
   constructor({task, onError, minPauseMs, maxPauseMs, timeoutMs}) {
     this.#task = task;
     this.#onError = onError;
-    this.#minPauseMs = minPauseMs;
-    this.#maxPauseMs = maxPauseMs;
+    this.#pauseLimits = {minPauseMs, maxPauseMs};
     this.#timeoutMs = timeoutMs;
   }
 
   /**
-   * Cancel any run that is in progress, and run the task now unless the tab is hidden. Only the
-   * timer passes `previousCostMs`. Other runs may be for a new view, which has another cost.
+   * Cancel any run that is in progress, and begin a new series of runs unless the tab is hidden.
+   * The cost of earlier runs is forgotten, because the task may now load another view.
    */
-  async restart(previousCostMs = null) {
+  restart() {
     this.stop();
+    this.#previousCostMs = null;
+    this.#run();
+  }
+
+  stop() {
+    clearTimeout(this.#timer);
+    this.#currentRun.abort();
+  }
+
+  /** Run the task, and schedule the next run of the series. */
+  async #run() {
+    this.#currentRun.abort(); // A run that has failed may have left other requests in flight.
     if (document.hidden) return;
 
     this.#currentRun = new AbortController();
     const cancellation = this.#currentRun.signal;
     const startedAt = performance.now();
     await this.#runTask(cancellation);
+    if (cancellation.aborted) return;
 
-    if (!cancellation.aborted) {
-      this.#scheduleNextRun(performance.now() - startedAt, previousCostMs);
-    }
-  }
-
-  stop() {
-    clearTimeout(this.#timer);
-    this.#currentRun.abort();
+    const runMs = performance.now() - startedAt;
+    const {costMs, pauseMs} = planNextRun(runMs, this.#previousCostMs, this.#pauseLimits);
+    this.#previousCostMs = costMs;
+    this.#timer = setTimeout(() => this.#run(), pauseMs);
   }
 
   async #runTask(cancellation) {
@@ -70,20 +78,23 @@ export class Poller {
       }
     }
   }
+}
 
-  /**
-   * The time of a run only estimates its *cost* to the node, since it includes any wait for a
-   * stalled node. Taken in full, a few short stalls would stop the numbers for most of a minute. So
-   * the estimate falls at once, but at most doubles from one run to the next.
-   */
-  #scheduleNextRun(runMs, previousCostMs) {
-    const maxCostMs = 2 * Math.max(previousCostMs ?? Infinity, MIN_COST_MS);
-    const costMs = Math.min(runMs, maxCostMs);
+/**
+ * Return {costMs, pauseMs} for a run that has taken `runMs`: an estimate of its *cost*, which is the
+ * time for which it kept the node busy, and the pause before the next run.
+ *
+ *   previousCostMs  the cost of the run before, or null if this run is the first of its series
+ */
+export function planNextRun(runMs, previousCostMs, {minPauseMs, maxPauseMs}) {
+  // The first run of a view is often slower than the later ones, so it earns no longer pause.
+  if (previousCostMs === null) return {costMs: runMs, pauseMs: minPauseMs};
 
-    // Use the lower of the last two estimates, so that a single slow run does not delay the next
-    // one. The first run of a view is often such a run.
-    const wantedPauseMs = PAUSE_PER_RUN_TIME * Math.min(costMs, previousCostMs ?? 0);
-    const pauseMs = Math.min(Math.max(wantedPauseMs, this.#minPauseMs), this.#maxPauseMs);
-    this.#timer = setTimeout(() => this.restart(costMs), pauseMs);
-  }
+  // `runMs` includes any wait for a stalled node. Taken in full, a few short stalls would stop the
+  // numbers for most of a minute. So the cost falls at once, but at most doubles with each run.
+  const costMs = Math.min(runMs, 2 * Math.max(previousCostMs, MIN_COST_MS));
+
+  // Use the lower of the last two costs, so that a single slow run does not delay the next one.
+  const wantedPauseMs = PAUSE_PER_RUN_TIME * Math.min(costMs, previousCostMs);
+  return {costMs, pauseMs: Math.min(Math.max(wantedPauseMs, minPauseMs), maxPauseMs)};
 }
