@@ -75,9 +75,14 @@ def test_nightly_job_ignores_a_date_that_a_visitor_has_sent(node, zone, tmp_path
     assert read_last_three_days(node) == [0, 24, 0]
 
 
-def test_loading_one_rotated_file_each_night_keeps_a_part_of_the_day(node, zone, tmp_path):
+def test_loading_one_rotated_file_each_night_keeps_a_part_of_the_day_and_exits_with_5(
+    node, zone, tmp_path
+):
     write_logs(tmp_path, zone)
-    nights = ["counter import-log blog.access.log.2.gz", "counter import-log blog.access.log.1"]
+    nights = [
+        "counter import-log blog.access.log.2.gz",
+        "counter import-log blog.access.log.1 || echo $? > status",
+    ]
     run_in_one_shell(nights, tmp_path, node.address)
     _, yesterday, _ = read_last_three_days(node)
-    assert yesterday == ROTATION_HOUR
+    assert (yesterday, (tmp_path / "status").read_text()) == (ROTATION_HOUR, "5\n")
