@@ -54,6 +54,7 @@ class LogEntry(NamedTuple):
     Attributes:
         addresses: Any addresses from X-Forwarded-For, and then the client address that the web
             server logged. The first is taken to be the visitor's.
+        url: A path and query such as /about?lang=en or, in some logs, an absolute URL.
         content_type: The response's Content-Type, or empty if it was not logged.
     """
 

@@ -86,7 +86,7 @@ class LogTally:
 
     Attributes:
         days: For each day, the counts of pages, referrers and campaigns, by counter name.
-        hosts: The number of views of each virtual host, if the log format includes the host.
+        hosts: The number of views of each host, if the lines have a virtual host or absolute URL.
     """
 
     def __init__(self, site: SiteOptions, retained_days: RetainedDays) -> None:
@@ -138,7 +138,7 @@ class LogTally:
             # Behind a proxy, visitors share one address, so this may not have been a reload.
             self._local_reloads += 1
 
-        if host:
+        if host := host or host_of(request.url):
             self.hosts[host] += 1
         if request.agent is None:
             self._views_without_agent += 1

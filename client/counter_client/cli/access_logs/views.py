@@ -58,6 +58,11 @@ PROBE = re.compile(
 )
 ROUTER_DATA = re.compile(r"[?&]_rsc=")  # Next.js prefetches this for links that scroll into view.
 REPEATED_SLASHES = re.compile("//+")
+SCHEME = re.compile(r"[a-z][a-z\d+.-]*://", re.IGNORECASE)
+# The host must be followed by the path or the query, since blog.example@a.example is a.example.
+HTTP_URL = re.compile(
+    r"https?://(?P<host>[\w.-]+)(?::\d*)?(?P<path_and_query>[/?].*|)", re.IGNORECASE | re.ASCII
+)
 
 # The next six constants must agree with count_views.js.
 ROBOT = re.compile(
@@ -114,6 +119,8 @@ class PageView(NamedTuple):
 
 def find_view(request: LogEntry, site: SiteOptions) -> PageView:
     """Return the page view that a request stands for, or raise SkippedLine."""
+    if SCHEME.match(request.url):
+        request = request._replace(url=strip_own_host(request.url, site))
     path = normalize_path(request.url)
     if request.method != "GET" or request.status not in VIEW_STATUSES or not is_page(request, path):
         raise SkippedLine("images, scripts, feeds, downloads, API calls, redirects and errors")
@@ -136,6 +143,18 @@ def find_view(request: LogEntry, site: SiteOptions) -> PageView:
         with contextlib.suppress(SkippedLine):  # Skip only an invalid campaign, not the view.
             sources.append(daily_name("campaigns", campaign, site))
     return PageView(page=page_counter_name(request.url, site), sources=sources)
+
+
+def strip_own_host(url: str, site: SiteOptions) -> str:
+    """Return "/about" for "http://www.blog.example/about", or raise SkippedLine for another site.
+
+    Some shared hosts log every request with an absolute URL. But scanners that look for an open
+    proxy request other sites' URLs, and many servers respond to those with 200 and their own page.
+    """
+    match = HTTP_URL.fullmatch(url)
+    if not match or site_name(match["host"]) not in site.hosts:
+        raise SkippedLine("absolute URLs whose host is not in --site; scanners send those too")
+    return "/" + match["path_and_query"].removeprefix("/")
 
 
 def is_page(request: LogEntry, path: str) -> bool:

@@ -125,6 +125,40 @@ def test_a_missing_user_agent_is_given_as_the_reason(format_line):
         find_view(parse_line(format_line(agent="")), SITE)
 
 
+@pytest.mark.parametrize("format_line", [log_line, caddy_line])
+@pytest.mark.parametrize(
+    "origin", ["http://blog.example", "https://www.blog.example:8443", "HTTP://WWW.Blog.Example."]
+)
+def test_an_absolute_url_of_the_site_counts_like_its_path(format_line, origin):
+    for (path, *headers), names in REQUESTS.items():
+        assert find_names(format_line(origin + path, *headers)) == names
+
+    assert find_names(format_line(origin)) == ["views/@1d"]
+    assert find_names(format_line(f"{origin}?p=2")) == ["views/?p=2@1d"]
+    for path in "/a.css", "/.env", "/api/session", "/feed":
+        assert find_names(format_line(origin + path)) == []
+
+
+@pytest.mark.parametrize(
+    "url, site",
+    [
+        ("http://blog.example/", SiteOptions()),
+        ("http://other.example/", SITE),
+        ("http://shop.blog.example/", SITE),
+        ("http://blog.example.other.example/", SITE),
+        ("http://blog.example@other.example/", SITE),
+        ("http://blog.example:80@other.example/", SITE),
+        ("http://other.example/?http://blog.example/", SITE),
+        ("ftp://blog.example/", SITE),
+        ("http://[::1/", SITE),
+        ("http:///", SITE),
+    ],
+)
+def test_any_other_absolute_url_is_skipped_with_its_own_reason(url, site):
+    with pytest.raises(SkippedLine, match="absolute URLs whose host is not in --site"):
+        find_view(parse_line(log_line(url)), site)
+
+
 def test_script_names_the_counters_in_the_table():
     assert dict(zip(REQUESTS, run_script(list(REQUESTS)), strict=True)) == REQUESTS
 
