@@ -4,7 +4,6 @@ import contextlib
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 
@@ -16,14 +15,6 @@ FIRST_NODE = "http://127.0.0.1:8080"
 CODE_BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # The offset is that of Los Angeles, in summer or in winter.
 DATE_OR_VERSION = re.compile(r"\d{4}-\d\d-\d\d|-0[78]:00\b|\b\d+\.\d+\.\d+(?:\.dev\d+)?(?=\s)")
-
-
-def find_free_ports(count):
-    with contextlib.ExitStack() as stack:
-        servers = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
-        ]
-        return [str(server.getsockname()[1]) for server in servers]
 
 
 def find_steps(text):

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import shlex
-import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +16,7 @@ import yaml
 from counter.node.startup_checks import MISTYPED_VARIABLES
 from tests.certificates import make_authority, make_certificate
 from tests.helpers import PROGRAM, UNREACHABLE, Client, run_program, wait_until
+from tests.ports import find_free_ports
 
 pytestmark = pytest.mark.heavy
 
@@ -38,14 +38,6 @@ def install_programs(folder):
         command = shlex.join(map(str, [sys.executable, *arguments]))
         (folder / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         (folder / name).chmod(0o755)
-
-
-def find_free_ports(count):
-    with contextlib.ExitStack() as stack:
-        servers = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
-        ]
-        return [str(server.getsockname()[1]) for server in servers]
 
 
 def write_model(files, ports, spare_port):

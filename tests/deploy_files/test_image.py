@@ -4,13 +4,13 @@ Podman downloads the base image unless it has it. In CI, .ci/install-base-image 
 """
 
 import re
-import socket
 import subprocess
 import uuid
 
 import pytest
 
 from tests.helpers import PROGRAM, require_program, run_program, wait_until
+from tests.ports import find_free_port
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
 
@@ -49,6 +49,7 @@ def name():
 def test_a_container_is_healthy_and_its_volume_keeps_the_counts(image, name, start_process):
     run = ["podman", "run", "--rm", f"--name={name}", "--network=host", "--read-only"]
     run += ["--cap-drop=all", f"--volume={name}:/data", image]
+    # The health check reads the port from the command line, so it cannot be 0.
     options = ["--port", find_free_port(), "--data", "/data/counter.db"]
 
     first = start_process(*options, program=run)
@@ -64,10 +65,3 @@ def test_a_container_is_healthy_and_its_volume_keeps_the_counts(image, name, sta
 
     second = start_process(*options, program=run)
     assert second.client.count() == 1
-
-
-def find_free_port():
-    """The health check reads the port from the command line, so it cannot be 0."""
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        _, port = server.getsockname()
-    return port

@@ -12,8 +12,8 @@ import yaml
 from counter_client import Counters, Meter
 
 from tests.api.callers import bearer
-from tests.guides import find_free_ports
 from tests.helpers import require_program, run_program, wait_until, write_private
+from tests.ports import find_free_ports
 
 pytestmark = pytest.mark.heavy
 

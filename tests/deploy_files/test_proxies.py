@@ -18,7 +18,6 @@ import pytest
 from counter_client import Counters, Refused
 
 from counter.crdt.table import WriteId
-from tests.deploy_files.ports import find_free_port
 from tests.docs.pages import find_blocks, read
 from tests.helpers import (
     DEADLINE_S,
@@ -31,6 +30,7 @@ from tests.helpers import (
     write_private,
 )
 from tests.page_views.website import serve_site
+from tests.ports import find_free_port
 
 pytestmark = pytest.mark.heavy
 

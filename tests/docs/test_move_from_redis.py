@@ -19,13 +19,13 @@ import pytest
 from tests.docs.pages import ROOT, find_blocks, read
 from tests.guides import (
     FIRST_NODE,
-    find_free_ports,
     find_steps,
     follow,
     run_in_one_shell,
     use_ports,
 )
 from tests.helpers import require_program, wait_until
+from tests.ports import find_free_ports
 
 redis = pytest.importorskip("redis")
 pytestmark = pytest.mark.heavy

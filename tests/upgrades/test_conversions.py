@@ -12,8 +12,9 @@ from urllib.parse import quote
 import pytest
 
 from tests.container_clusters.shell import read_section
-from tests.guides import find_free_ports, run_in_one_shell, use_ports
+from tests.guides import run_in_one_shell, use_ports
 from tests.helpers import run_program, wait_until
+from tests.ports import find_free_ports
 from tests.upgrades.releases import ROOT, unpack
 
 pytestmark = pytest.mark.heavy

@@ -16,8 +16,8 @@ from log_lines import day, log_line
 from scripted_node import COUNTED, INCREMENT_ID, response
 from write_requests import changes_counts
 
-from tests.deploy_files.ports import find_free_port
 from tests.helpers import write_private
+from tests.ports import find_free_port
 
 ROWS = [f"shop/{number},1" for number in range(2500)]  # three batches
 LOSS = "a node may have crashed and lost them"

@@ -12,8 +12,8 @@ from counter_client.transport.node import Node
 from log_lines import day, log_line
 from write_requests import changes_counts
 
-from tests.deploy_files.ports import find_free_port
 from tests.helpers import write_private
+from tests.ports import find_free_port
 
 PAGES = range(12)
 

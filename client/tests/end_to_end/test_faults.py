@@ -19,6 +19,8 @@ import pytest
 import requests
 from counter_client import CounterError, Counters
 
+from tests.ports import find_free_port
+
 INCREMENTS_PER_THREAD = 2500
 PAUSE_S = 0.005  # pausing after each increment makes every workload last through several faults
 RUNS = int(os.environ.get("FAULT_RUNS", 1))
@@ -95,11 +97,6 @@ def shut_down(sock):
         sock.shutdown(socket.SHUT_RDWR)
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
-
-
 class FaultyCluster:
     """Three nodes, each behind one relay for its peers and one for clients, who use `urls`."""
 
@@ -109,7 +106,7 @@ class FaultyCluster:
         # During a partition, these identify the node that is cut off from its peers.
         self._isolated_port = None
         self._isolated_id = None
-        self._ports = [free_port() for _ in range(SIZE)]
+        self._ports = [find_free_port() for _ in range(SIZE)]
         self._peer_relays = [
             Relay(port, functools.partial(self._allow_peer, port)) for port in self._ports
         ]

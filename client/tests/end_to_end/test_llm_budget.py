@@ -24,8 +24,8 @@ import counter_server
 from counter.cluster.protocol import SYNC
 from counter.errors import Invalid
 from tests.docs.pages import find_blocks, read
-from tests.guides import find_free_ports
 from tests.helpers import DEADLINE_S, Client, Process, run_node, wait_until
+from tests.ports import find_free_ports
 
 pytestmark = pytest.mark.heavy
 
