@@ -92,7 +92,7 @@ def test_invalid_name_is_isolated_and_reported(shared_node, connect, caplog):
 
 
 def test_batch_in_doubt_is_dropped_once_its_key_has_expired(
-    connect, shift_clock, monkeypatch, caplog
+    connect, wall_clock, monkeypatch, caplog
 ):
     """There is then no way to tell whether it was counted. Later sums are not affected."""
     write_rows = Counters.write_rows
@@ -108,7 +108,7 @@ def test_batch_in_doubt_is_dropped_once_its_key_has_expired(
             patch.setattr(Counters, "write_rows", lose_response)
             assert not buffer.flush(60)
         buffer.add("x", 10)
-        shift_clock(600)
+        wall_clock.shift(600)
         assert not buffer.flush(60)
         assert (node.count("x"), buffer.dropped, buffer.pending) == (11, 1, {})
     assert "older than its key's TTL" in caplog.text
@@ -374,24 +374,24 @@ def test_a_string_enum_names_the_same_counter_as_its_value(counters):
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Asia/Kathmandu", "America/Los_Angeles"])
-def test_views_delayed_past_local_midnight_count_on_their_own_day(connect, shift_clock, zone):
+def test_views_delayed_past_local_midnight_count_on_their_own_day(connect, wall_clock, zone):
     until_midnight = datetime(2026, 12, 2, tzinfo=ZoneInfo(zone)).timestamp() - time.time()
-    shift_clock(until_midnight - 120)
+    wall_clock.shift(until_midnight - 120)
     with run_node(time_zone=zone) as node:
         counters = connect(node.url)
         with counters.buffer(interval=60) as buffer:
             buffer.add("views@1d", 1)
             buffer.add("views@1d", 2)
-            shift_clock(until_midnight)
+            wall_clock.shift(until_midnight)
             buffer.add("views@1d", 4)
-            shift_clock(until_midnight + DAY_S)
+            wall_clock.shift(until_midnight + DAY_S)
         assert [count for _, count in counters.windows("views@1d", last=3)] == [3, 4, 0]
 
 
 @pytest.mark.parametrize("days", [-400, -40, 40])
 @pytest.mark.parametrize("suffix", ["", "@1d"])
-def test_wrong_local_clock_loses_nothing(counters, shift_clock, days, suffix):
-    shift_clock(days * DAY_S)
+def test_wrong_local_clock_loses_nothing(counters, wall_clock, days, suffix):
+    wall_clock.shift(days * DAY_S)
     with counters.buffer() as buffer:
         buffer.add(f"skewed{days}{suffix}")
     assert counters.count(f"skewed{days}{suffix}") == 1
@@ -425,9 +425,9 @@ def test_a_retry_keeps_a_time_that_the_node_has_corrected(scripted_node, connect
 
 @pytest.mark.parametrize("seconds", [-300, 90])
 def test_wrong_local_clock_loses_nothing_if_the_first_attempt_is_in_doubt(
-    scripted_node, shared_node, connect, shift_clock, seconds
+    scripted_node, shared_node, connect, wall_clock, seconds
 ):
-    shift_clock(seconds)
+    wall_clock.shift(seconds)
     counters = connect(scripted_node(response(502)), shared_node)
     buffer = counters.buffer(interval=60)
     buffer.add(f"doubt{seconds}")

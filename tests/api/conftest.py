@@ -1,29 +1,15 @@
 """Fixtures for the tests of the public API."""
 
-import time
-from datetime import datetime
-
 import pytest
 
-from tests.helpers import write_private
-
-
-class FrozenClock:
-    """A wall clock that moves only when a test moves it. `now` is Unix time in seconds."""
-
-    def __init__(self):
-        self.set("2027-01-15T08:00:00+00:00")
-
-    def set(self, text):
-        self.now = datetime.fromisoformat(text).timestamp()
+from tests.helpers import NOW, write_private
 
 
 @pytest.fixture
-def clock(monkeypatch):
+def clock(wall_clock):
     """Stop the wall clock at 08:00 UTC on 15 January 2027. List this before any node."""
-    clock = FrozenClock()
-    monkeypatch.setattr(time, "time", lambda: clock.now)
-    return clock
+    wall_clock.stop(NOW)
+    return wall_clock
 
 
 @pytest.fixture

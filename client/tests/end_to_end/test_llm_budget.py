@@ -97,20 +97,6 @@ def environment_for(servers):
 
 
 @pytest.fixture
-def set_time(monkeypatch):
-    """A function that sets this process's clock. The clock starts at 23:30 on 31 January."""
-    real_time, offset = time.time, 0
-
-    def set_time(now):
-        nonlocal offset
-        offset = now - real_time()
-
-    monkeypatch.setattr(time, "time", lambda: real_time() + offset)
-    set_time(MIDNIGHT - 1800)
-    return set_time
-
-
-@pytest.fixture
 def start_cluster(tmp_path):
     """A function that starts three nodes in this process, and returns their addresses."""
     with contextlib.ExitStack() as stack:
@@ -254,11 +240,12 @@ def test_simultaneous_calls_from_two_processes_never_exceed_a_budget(start_clust
         assert node.count(f"{TEAM_BUDGET}?fresh=true&timeout=60") == 1000
 
 
-def test_call_that_spans_midnight_counts_where_it_began(set_time, start_cluster, load_example):
+def test_call_that_spans_midnight_counts_where_it_began(wall_clock, start_cluster, load_example):
+    wall_clock.now = MIDNIGHT - 1800
     example = load_example(start_cluster())
-    set_time(MIDNIGHT - 60)
+    wall_clock.now = MIDNIGHT - 60
     reservation = example.reserve(example.alice, "small", 100)
-    set_time(MIDNIGHT + 60)
+    wall_clock.now = MIDNIGHT + 60
     reservation.settle(30)
     assert read_totals(example, at=MIDNIGHT - 1) == (30, 30, 30)
     assert read_totals(example, at=MIDNIGHT) == (0, 0, 0)

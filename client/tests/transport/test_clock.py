@@ -17,19 +17,19 @@ pytestmark = pytest.mark.quick
 
 
 @pytest.mark.parametrize("seconds", [-40 * 86_400, -200, 200, 40 * 86_400])
-def test_client_with_a_wrong_clock_still_counts(shared_node, connect, shift_clock, seconds):
-    shift_clock(seconds)
+def test_client_with_a_wrong_clock_still_counts(shared_node, connect, wall_clock, seconds):
+    wall_clock.shift(seconds)
     counters = connect(shared_node)
     assert [counters.increment(f"skew{seconds}") for _ in range(2)] == [1, 2]
-    shift_clock(0)  # somebody has corrected the clock
+    wall_clock.shift(0)  # somebody has corrected the clock
     assert counters.increment(f"skew{seconds}") == 3
 
 
 def test_a_late_retry_from_a_machine_with_a_slow_clock_is_refused(
-    scripted_node, shared_node, connect, shift_clock, one_round
+    scripted_node, shared_node, connect, wall_clock, one_round
 ):
     """To that machine the key looks new, but the node knows that it is ten minutes old."""
-    shift_clock(-600)
+    wall_clock.shift(-600)
     with pytest.raises(MayHaveCounted) as first_attempt:
         connect(scripted_node(CUT)).increment("late retry")
     with pytest.raises(Refused, match="older than"):

@@ -7,7 +7,9 @@ from counter_client import Refused, Sum, Unreachable
 
 from tests.helpers import run_node
 
-NOON = datetime(2026, 12, 15, 12, tzinfo=UTC)
+pytestmark = pytest.mark.usefixtures("noon")
+
+NOON = datetime(2026, 12, 15, 12, tzinfo=UTC)  # The fixture starts the clock here.
 
 
 def day(days_ago):
@@ -16,12 +18,6 @@ def day(days_ago):
 
 def midnight(days_ago):
     return datetime.combine(day(days_ago), time(), UTC)
-
-
-@pytest.fixture(autouse=True)
-def noon(shift_clock):
-    """Start the clock at NOON, also for the nodes, which run in this process."""
-    shift_clock(NOON.timestamp() - datetime.now(UTC).timestamp())
 
 
 @pytest.fixture
