@@ -400,7 +400,7 @@ def test_wrong_local_clock_loses_nothing(counters, wall_clock, days, suffix):
 def test_a_retry_keeps_its_time_when_the_cluster_clock_moves(scripted_node, connect, one_round):
     """A request with the same key but other times would not be recognized as a retry."""
     now = time.time()
-    node = scripted_node(response(200, {"time": now}), CUT, COUNTED)
+    node = scripted_node(response(200, {"time": now, "local": ""}), CUT, COUNTED)
     counters = connect(node)
     buffer = counters.buffer(interval=60)
     buffer.add("visits@1h")

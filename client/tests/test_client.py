@@ -72,7 +72,8 @@ def test_watch_fails_over(scripted_node, connect, monkeypatch):
     head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n"
     cut_short = head + b'data: {"count": 7}\n\n:\n\ndata: {"count": 8}\n\ndata: {"co'
     first = scripted_node(COUNTED, cut_short, response(503))
-    second = scripted_node(response(200, {"count": 8}), head + b'data: {"count": 9}\n\n')
+    eight = response(200, {"name": "x", "count": 8})
+    second = scripted_node(eight, head + b'data: {"count": 9}\n\n')
     values = connect(first, second).watch("x")
     assert [next(values) for _ in range(3)] == [7, 8, 9]
     values.close()

@@ -1,11 +1,14 @@
 """The `check` command, and the warnings at the start of a node."""
 
+import io
 import signal
 import socket
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
+import requests
 
 from counter.commands import check, run
 from tests.helpers import DEADLINE_S, PROGRAM, UNREACHABLE
@@ -33,6 +36,16 @@ def test_check_takes_the_nodes_options_from_the_environment(node, monkeypatch, c
 def test_check_fails_if_no_node_responds(capsys):
     assert check(["--port=1"]) == 1
     assert capsys.readouterr().err.startswith("no response from http://127.0.0.1:1/healthz")
+
+
+@pytest.mark.parametrize("options", [[], ["--wait=0.1"]])
+@pytest.mark.parametrize("body", [b'{"status": "maintenance"}', b"{}", b"[]", b"back soon"])
+def test_check_fails_if_another_program_has_the_port(monkeypatch, capsys, body, options):
+    response = requests.Response()
+    response.status_code, response.raw = 200, io.BytesIO(body)
+    monkeypatch.setattr(requests.Session, "get", Mock(return_value=response))
+    assert check(["--port=1", *options]) == 1
+    assert "not from a node" in capsys.readouterr().err
 
 
 @pytest.fixture

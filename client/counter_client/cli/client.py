@@ -1,8 +1,8 @@
 """The command's client, which reports a response that lacks a field as an error of the request.
 
-A node that is too old, or a proxy that answers in its place, may leave out a field. The code that
-reads the field would raise KeyError, and so would many bugs. This client tells the two apart, so
-that the first ends the command with a message, and the second is not blamed on the node.
+A node that is too old may leave out a field. The code that reads the field would raise KeyError,
+and so would many bugs. This client tells the two apart, so that the first ends the command with a
+message, and the second is not blamed on the node.
 """
 
 from typing import Any, NoReturn, override
@@ -19,8 +19,7 @@ class MissingField(MayHaveCounted):
 
     def __init__(self, name: str) -> None:
         super().__init__(
-            f"a response lacks the field {name!r}; check that the URL leads to a node,"
-            " and that every node has version 6.2 or later"
+            f"a response lacks the field {name!r}; check that every node has version 6.2 or later"
         )
 
 
@@ -61,13 +60,6 @@ class CheckedTransport(Transport):
     ) -> dict[str, Fields | CounterError]:
         outcomes = super().read_each_node(request, deadline)
         return {url: with_checks(outcome) for url, outcome in outcomes.items()}
-
-    @override
-    def _require_one_cluster(self, deadline: float) -> float:
-        try:
-            return super()._require_one_cluster(deadline)
-        except KeyError as error:  # This check asks the nodes directly, and looks up nothing else.
-            raise MissingField(error.args[0]) from error
 
 
 class CommandClient(Counters):

@@ -4,6 +4,7 @@ transport.py  Applies the call's options to the request.
 failover.py   Tries one node after another until the request succeeds.
 node.py       Makes one attempt at one node, and tracks the node's health.
 results.py    Turns the response into a return value or an exception.
+origin.py     Tells a node's result from a gateway's own response.
 messages.py   Requests and responses.
 clock.py      Estimates the cluster's time.
 settings.py   Server URLs and credentials.

@@ -5,7 +5,6 @@ In this module, `fields` is the decoded JSON body of a response. docs/api.md sho
 
 import csv
 import io
-import json
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from http import HTTPStatus
@@ -15,12 +14,11 @@ from ..errors import CounterError, MayHaveCounted, NotSafeYet, OutOfBounds, Refu
 from ..names import is_unique, unescape_formulas
 from ..problems import Problem
 from ..values import AnyRow, Count, Reason, Receipt, Row
-from .messages import Request, Response
+from .messages import Request, Response, decode_object
+from .origin import is_node_result
 
 MAX_EXACT_UNIQUE_COUNT = 10_000
 
-# A response with any other content type, such as an HTML error page, comes from a proxy.
-NODE_CONTENT_TYPES = ("application/", "text/csv", "text/event-stream")
 PROBLEM_CONTENT_TYPE = "application/problem+json"  # Every error of a node has this type.
 
 # A node could not reach the peers that it needed for a fresh read or a strict write.
@@ -144,14 +142,14 @@ def parse_csv(text: str) -> Iterator[Row]:
 
 
 def parse_events(lines: Iterable[bytes]) -> Iterator[Count]:
-    """Yield the counts in a stream of server-sent events, unless the node is still joining."""
+    """Yield the counts in a stream of server-sent events, as long as a ready node sends them."""
     for line in lines:
         is_complete_event = line.startswith(b"data: ") and line.endswith(b"\n")
         if not is_complete_event:
             continue
 
-        event = json.loads(line.removeprefix(b"data: "))
-        if event.get("joining"):
+        event = decode_object(line.removeprefix(b"data: ")) or {}
+        if "count" not in event or event.get("joining"):
             return
         yield parse_count(event["count"], event)
 
@@ -182,8 +180,8 @@ class NotSafeYetWithRefusals(NotSafeYet):
 
 
 def check_response(request: Request, response: Response) -> None:
-    """Raise a `CounterError` unless the response reports success."""
-    if is_from_node(response):
+    """Raise a `CounterError` unless the response is a node's, and reports success."""
+    if is_node_result(request, response):
         status = response.status
         if status == HTTPStatus.OK:
             if response.fields.get("joining"):
@@ -226,7 +224,7 @@ def create_error(request: Request, response: Response, problem: Fields) -> Count
     problem_type = problem.get("type")
     detail = describe_problem(request, response)
 
-    if status == HTTPStatus.ACCEPTED and is_from_node(response):
+    if status == HTTPStatus.ACCEPTED and is_node_result(request, response):
         return create_not_safe_yet(response)
     if status == HTTPStatus.REQUEST_TIMEOUT:
         return Unreachable(detail)
@@ -263,21 +261,18 @@ def create_out_of_bounds(problem: Fields, detail: str) -> OutOfBounds:
     return error
 
 
-def is_from_node(response: Response) -> bool:
-    """Return whether a response was written by a node rather than by a proxy."""
-    return response.content_type.startswith(NODE_CONTENT_TYPES)
-
-
 def describe_problem(request: Request, response: Response) -> str:
     """Return the node's explanation, or else a status line such as "502 Bad Gateway"."""
     detail = response.fields.get("detail")
     problem = (
         detail if detail and isinstance(detail, str) else f"{response.status} {response.reason}"
     )
-    if not 400 <= response.status < 500 or response.content_type.startswith(PROBLEM_CONTENT_TYPE):
+    is_problem_document = response.content_type.startswith(PROBLEM_CONTENT_TYPE)
+    is_node_error = response.status >= 400 and is_problem_document
+    if is_node_error or is_node_result(request, response) or response.status >= 500:
         return problem
 
-    # Every error of a node is a problem document, so this one is a proxy's, even if it is JSON.
+    # A node sends only results and problem documents, so this is a proxy's, even if it is JSON.
     # A gateway may answer a hidden route or a large body with 403, which suggests a wrong token.
     problem += f", but not from a node; check the URL, and that any proxy passes {request.route}"
     if request.is_large_write:

@@ -20,7 +20,7 @@ from counter_client.aio.offload import THREADS_PER_POOL
 from counter_client.transport.failover import Failover
 from counter_client.transport.node import Node
 from counter_client.values import NO_KEY, Row
-from scripted_node import COUNTED, DEAD_NODE, GENEROUS_TIMEOUTS, response
+from scripted_node import COUNTED, DEAD_NODE, GENEROUS_TIMEOUTS, NOT_SAFE_YET, response
 
 from tests.helpers import DEADLINE_S, wait_until
 
@@ -214,7 +214,7 @@ def test_queue_survives_a_brief_pause(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "answer", [COUNTED, response(400), response(202)], ids=["200", "400", "202"]
+    "answer", [COUNTED, response(400), NOT_SAFE_YET], ids=["200", "400", "202"]
 )
 @pytest.mark.parametrize(("max_wait", "expires"), [(60, False), (10, True)])
 def test_burst_outlasts_the_deadline_but_not_max_wait(

@@ -294,7 +294,7 @@ def test_a_copy_that_never_comes_fails_the_command(run, scripted_node, impatient
 def test_a_rerun_with_nothing_left_to_delete_still_waits(run, scripted_node, impatient):
     """The first run may have failed in its wait, and left the deletions in one node's memory."""
     listing = response(200, {"counts": {}, "next": None})
-    permissions = response(200, {"write": ["x/"]})
+    permissions = response(200, {"read": ["x/"], "write": ["x/"]})
     node = scripted_node(listing, permissions, status_of_node(has_data_file=True), LATE)
     assert run("delete", "--prefix", "x/", "--yes", "--servers", node).status == 75
 

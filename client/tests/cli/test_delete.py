@@ -28,7 +28,7 @@ def test_delete_by_prefix_needs_confirmation(run, monkeypatch, answer, flags, le
     assert len(run("ls", "drafts").stdout.splitlines()) == left + 1
 
 
-@pytest.mark.parametrize("action, status", [(response(202), 4), (CUT, 75)])
+@pytest.mark.parametrize("action, status", [(response(202, {"counts": {"x0": 0}}), 4), (CUT, 75)])
 def test_delete_by_prefix_reports_the_fate_of_its_first_batch(
     run, scripted_node, one_round, action, status
 ):
@@ -129,7 +129,7 @@ def test_delete_goes_ahead_if_it_cannot_check_a_star(run, scripted_node):
 def test_a_rerun_that_finds_only_a_pattern_still_waits_for_a_copy(run, scripted_node):
     nothing, permissions = (
         response(200, {"counts": {}, "next": None}),
-        response(200, {"write": [""]}),
+        response(200, {"read": [""], "write": [""]}),
     )
     node = scripted_node(STANDALONE, nothing, nothing, LISTING, permissions, response(404))
     status, _, errors = run("delete", "x*", "--servers", node)
@@ -209,14 +209,14 @@ def test_delete_empty_erases_nothing_if_the_token_may_not_write_a_name(
 
 
 def test_delete_empty_reports_an_unconfirmed_deletion(run, scripted_node, one_round):
-    dry_run = response(200, {"rejected": []})
+    dry_run = response(200, {"counts": {}, "rejected": []})
     unconfirmed = response(202, {"counts": {"x": 0}, "rejected": [], "acks": 1})
-    node = scripted_node(response(200, {"count": 0}), dry_run, unconfirmed)
+    node = scripted_node(response(200, {"name": "x", "count": 0}), dry_run, unconfirmed)
     assert run("delete", "--empty", "--strict", "x", "--servers", node).status == 4
 
 
 def test_delete_empty_says_if_the_node_is_too_old(run, scripted_node):
     refusal = {"type": "about:blank", "detail": "mode must be add or set or delete"}
-    node = scripted_node(response(200, {"count": 0}), response(400, refusal))
+    node = scripted_node(response(200, {"name": "x", "count": 0}), response(400, refusal))
     status, _, errors = run("delete", "--empty", "x", "--servers", node)
     assert (status, "needs nodes of version 7.0" in errors, len(node.requests)) == (1, True, 2)

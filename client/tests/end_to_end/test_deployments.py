@@ -165,7 +165,7 @@ def test_rate_limiting_example(serve, counter_node):
 
 
 def test_rate_limiting_example_denies_a_hit_although_the_next_read_fails(serve, scripted_node):
-    node = scripted_node(response(200, {"count": 6}), response(403))
+    node = scripted_node(response(200, {"name": "x", "count": 6}), response(403))
     with serve(str(node), "uvicorn", "rate_limiting:app", "--port", "0") as url:
         assert requests.get(url).status_code == 429
         assert requests.get(url).status_code == 200  # Now the hit itself fails.

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from counter_client import Meter, Refused
 from counter_client.meter import is_invalid_event
-from scripted_node import response
+from scripted_node import COUNTED, response
 
 from tests.docs.pages import find_blocks, read
 from tests.helpers import Process, run_node, run_program, wait_until, write_private
@@ -192,8 +192,10 @@ def test_the_javascript_example_keeps_an_event_after_a_400_from_a_proxy(scripted
     ],
     ids=["login page", "JSON"],
 )
-def test_the_javascript_example_keeps_an_event_after_a_200_from_a_proxy(scripted_node, responses):
-    assert record_in_javascript(str(scripted_node(*responses))) == "retry"
+def test_the_javascript_example_fails_over_after_a_200_from_a_proxy(scripted_node, responses):
+    proxy, node = scripted_node(*responses), scripted_node(COUNTED)
+    assert record_in_javascript(f"{proxy},{node}") == "acknowledge"
+    assert node.requests
 
 
 @pytest.mark.heavy

@@ -91,7 +91,8 @@ def test_timeout_discards_all_idle_connections(scripted_node, connect):
 
 
 def test_connection_is_reused_until_the_server_announces_its_end(scripted_node, connect):
-    node = scripted_node(COUNTED, response(200, {"count": 8}, Connection="close"), COUNTED)
+    closing = response(200, {"name": "x", "count": 8}, Connection="close")
+    node = scripted_node(COUNTED, closing, COUNTED)
     counters = connect(node)
     assert [counters.count() for _ in range(4)] == [7, 8, 7, 7]
     assert node.connections_accepted == 2
