@@ -66,9 +66,8 @@ CountedOrError = Counted | CounterError  # What has become of one event.
 def parse_write(response: Response) -> Count:
     """Return a counter's value after a write, with the details of the write."""
     fields = response.fields
-    value = fields.get("count", 0)  # The value is missing if the token may write but not read.
-
-    count = parse_count(value, fields)
+    count = parse_count(fields.get("count", 0), fields)
+    count.hidden = "count" not in fields
     count.id = fields.get("id", "")
     count.acks = fields.get("acks", 1)
     count.replayed = response.is_replay

@@ -1,0 +1,65 @@
+"""The client and the command with a token that may only add 1, or add a member."""
+
+import json
+
+import pytest
+from counter_client import Refused
+from counter_client.testing import run_node
+from scripted_node import CUT
+
+from tests.helpers import write_private
+
+TOKENS = """
+write owner
+count page views/@1d
+count page visitors/@1d:unique
+"""
+VIEWS = "views/home@1d"
+VISITORS = "visitors/home@1d:unique"
+
+
+@pytest.fixture
+def url(run, tmp_path, monkeypatch):
+    with run_node("--token-file", write_private(tmp_path / "tokens", TOKENS)) as url:
+        monkeypatch.setenv("COUNTER_TOKEN", "page")
+        monkeypatch.setenv("COUNTER_SERVERS", url)
+        yield url
+
+
+@pytest.fixture
+def owner(url, connect):
+    return connect(url, token="owner")
+
+
+def test_the_client_adds_1_once_for_each_key(url, connect, owner):
+    first, retry = [connect(url).increment(VIEWS, key="view-1") for _ in range(2)]
+    assert (first.replayed, retry.replayed) == (False, True)
+    assert (first, first.hidden) == (0, True)
+
+    second = owner.increment(VIEWS, 0)
+    assert (second.hidden, owner.count(VIEWS, last=2)) == (False, 1)
+
+
+def test_other_amounts_and_options_stay_forbidden(url, connect, owner):
+    for arguments in {"amount": 2}, {"amount": 0}, {"amount": -1}, {"max": 5}:
+        with pytest.raises(Refused, match="may not give an amount or other options"):
+            connect(url).increment(VIEWS, **arguments)
+    assert owner.count(VIEWS, last=2) == 0
+
+
+def test_the_command_counts_but_prints_no_value_that_it_may_not_read(run, owner):
+    assert run("incr", VIEWS) == (0, "", "")
+    assert json.loads(run("incr", VIEWS, 1, "--json").stdout)["count"] is None
+    assert run("incr", VIEWS, 2).status == 1
+    assert run("incr", VISITORS, "--member", "alice") == (0, "", "")
+    assert owner.count_many([VIEWS, VISITORS], last=2) == {VIEWS: 2, VISITORS: 1}
+
+
+@pytest.mark.parametrize(
+    "arguments, is_allowed", [([], True), ([2], False), (["--max=5"], False), (["--strict"], False)]
+)
+def test_the_advice_to_retry_mentions_the_minute_if_such_a_token_may_send_the_write(
+    run, scripted_node, one_round, arguments, is_allowed
+):
+    errors = run("incr", "x", *arguments, "--servers", scripted_node(CUT)).stderr
+    assert ("but after a minute if you have only the `count` permission" in errors) == is_allowed
