@@ -350,6 +350,15 @@ def make_cluster_test(alert, targets, peers):
     return make_alert_test(alert, series | {"up": "_"})
 
 
+def check_that_three_nodes_are_counted(targets, tmp_path):
+    """Check that no alert fires if each target has two peers, and one fires for each with one."""
+    healthy = make_cluster_test(None, targets, peers=2)
+    healthy["promql_expr_test"][0]["exp_samples"] = []
+    separated = make_cluster_test("CounterNodesSeparated", targets, peers=1)
+    separated["promql_expr_test"][0]["exp_samples"][0]["value"] = len(targets)
+    run_alert_tests([healthy, separated], tmp_path)
+
+
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     "scrapes",
@@ -357,16 +366,68 @@ def make_cluster_test(alert, targets, peers):
         ['instance="ip-N",pod="N",service="counter"', 'instance="ip-N",pod="N",service="nodes"'],
         ['instance="ip-N",pod="N"', 'instance="ip-N",kubernetes_pod_name="N"'],
         ['instance="host",pod="N"'],
+        ['instance="10.0.0.N",pod="N"', 'instance="[fd00::N]",pod="N"'],
+        ['instance="10.0.0.N",pod="N"', 'instance="10.1.0.N",pod="N"'],
+        ['instance="ip-N",pod="counter-0",namespace="N"'],
+        ['instance="ip-N",pod="counter-0",cluster="N"'],
     ],
-    ids=["both Services", "two kinds of discovery", "instance names the machine"],
+    ids=[
+        "both Services",
+        "two kinds of discovery",
+        "instance names the machine",
+        "dual stack",
+        "two networks",
+        "three namespaces",
+        "three Kubernetes clusters",
+    ],
 )
 def test_each_of_three_pods_counts_as_one_node(tmp_path, scrapes):
     targets = [labels.replace("N", pod) for labels in scrapes for pod in "012"]
-    healthy = make_cluster_test(None, targets, peers=2)
-    healthy["promql_expr_test"][0]["exp_samples"] = []
-    separated = make_cluster_test("CounterNodesSeparated", targets, peers=1)
-    separated["promql_expr_test"][0]["exp_samples"][0]["value"] = len(targets)
-    run_alert_tests([healthy, separated], tmp_path)
+    check_that_three_nodes_are_counted(targets, tmp_path)
+
+
+@pytest.mark.heavy
+def test_nodes_outside_kubernetes_are_counted_beside_pods(tmp_path):
+    pod = ['instance="10.0.0.1",pod="a"', 'instance="[fd00::1]",pod="a"']
+    check_that_three_nodes_are_counted([*pod, 'instance="box1"', 'instance="box2"'], tmp_path)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("starts, is_firing", [((10.5, 10.5), False), ((10.5, 10.7), True)])
+def test_start_times_tell_two_pods_of_one_name_from_a_pod_with_two_addresses(
+    tmp_path, starts, is_firing
+):
+    targets = ['instance="a",pod="counter-0"', 'instance="b",pod="counter-0"']
+    test = make_cluster_test("CounterNodesSeparated", targets, peers=0)
+    for labels, start in zip(targets, starts, strict=True):
+        series = f'process_start_time_seconds{{job="counter",{labels}}}'
+        test["input_series"].append({"series": series, "values": f"{start}x20"})
+    alerts = [{"labels": '{alertname="CounterNodesSeparated"}', "value": 2}]
+    test["promql_expr_test"][0]["exp_samples"] = alerts if is_firing else []
+    run_alert_tests([test], tmp_path)
+
+
+@pytest.mark.heavy
+def test_every_alert_keeps_the_namespace_of_its_targets(tmp_path):
+    """The Prometheus Operator routes an alert to a namespace's receivers only by that label."""
+    tests = []
+    for alert, faults in FAULTS.items():
+        test = make_alert_test(alert, faults)
+        for series in test["input_series"]:
+            series["series"] = series["series"].replace("{", '{namespace="shop",')
+        [firing] = test["promql_expr_test"]
+        firing["expr"] = firing["expr"].replace("{", '{namespace="shop",')
+        tests.append(test)
+    run_alert_tests(tests, tmp_path)
+
+
+@pytest.mark.heavy
+def test_a_dead_peer_is_urgent_if_requests_fail_in_another_namespace(tmp_path):
+    faults = {
+        'counter_peer_dead_seconds{namespace="a",address="other"}': "_x15 0+60x5",
+        'counter_http_requests_total{namespace="b",status="504"}': "_x16 1x4",
+    }
+    run_alert_tests([make_alert_test("CounterPeerBlocksRequests", faults)], tmp_path)
 
 
 @pytest.mark.heavy
@@ -491,6 +552,30 @@ def test_panels_add_up_a_pod_once_although_it_is_scraped_twice(tmp_path):
             ratio = f"{total.replace('$job', 'twice')} / {total.replace('$job', 'once')}"
             checks.append({"expr": ratio, "eval_time": "9m", "exp_samples": [{"value": 1}]})
     assert checks
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    run_alert_tests([test], tmp_path)
+
+
+@pytest.mark.heavy
+def test_panels_of_the_whole_cluster_add_up_each_node_once(tmp_path):
+    targets = [
+        'instance="10.0.0.1",namespace="a",pod="counter-0"',
+        'instance="[fd00::1]",namespace="a",pod="counter-0"',
+        'instance="10.0.0.2",namespace="b",pod="counter-0"',
+        'instance="box1"',
+        'instance="box2"',
+    ]
+    series = [
+        {"series": f'{metric}{{job="counter",{labels}}}', "values": "0+60x9"}
+        for metric in ("counter_http_requests_total", "counter_replays_total")
+        for labels in targets
+    ]
+    checks = []
+    for expression in list_panel_expressions():
+        if expression.startswith(("sum(", "sum by (route)")):
+            total = expression.replace("$__rate_interval", "5m").replace("$job", "counter")
+            checks.append({"expr": total, "eval_time": "9m", "exp_samples": [{"value": 4}]})
+    assert len(checks) == 2
     test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
     run_alert_tests([test], tmp_path)
 
