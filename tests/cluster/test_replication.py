@@ -47,7 +47,9 @@ def new_idle_node(post=None):
 def new_sync(store, *, to):
     """Return the message in which PEER sends all the rows of `store` to the node `to`."""
     everything = store.delta({})
-    return new_message(PEER, receiver=to.cluster.peers.own.id, **everything._asdict())
+    return new_message(
+        PEER, receiver=to.cluster.peers.own.id, has_delta=True, **everything._asdict()
+    )
 
 
 def over_the_wire(message):
@@ -241,7 +243,9 @@ def test_an_impossible_vector_is_rejected_and_changes_nothing():
     vector_before = node.store.vector()
     peers_before = node.cluster.peers.current()
     impossible = {new_id(): MAX_SEQ - 1}  # more writes than any node can have made
-    message = new_message(PEER, receiver=node.cluster.peers.own.id, vector=impossible, rows=[])
+    message = new_message(
+        PEER, receiver=node.cluster.peers.own.id, vector=impossible, has_delta=True
+    )
 
     with rejected(Reason.INVALID):
         node.replicator.handle_sync(message)
@@ -255,7 +259,7 @@ def test_the_highest_accepted_sequence_number_leaves_room_for_more_writes():
     node = new_idle_node()
     highest_accepted = int(2**50 + NOW * 1_000_000)  # the limit in validation.is_absurd()
     vector = {new_id(): highest_accepted}
-    message = new_message(receiver=node.cluster.peers.own.id, vector=vector, rows=[])
+    message = new_message(receiver=node.cluster.peers.own.id, vector=vector, has_delta=True)
     node.replicator.handle_sync(message)
     add(node.store, "a")
 

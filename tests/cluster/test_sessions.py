@@ -138,7 +138,7 @@ def test_a_sync_is_large_by_its_bytes_whatever_it_carries(fill):
             for number in itertools.islice(numbers, 50):
                 fill(store, number)
             delta = store.delta({})
-            message = new_message(new_member())._replace(rows=delta.rows, pages=delta.pages)
+            message = new_message(has_delta=True, rows=delta.rows, pages=delta.pages)
             if sum(map(len, message.encode())) > size:
                 return message
 
