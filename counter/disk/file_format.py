@@ -70,7 +70,7 @@ class Meta(NamedTuple):
             ClockStepGuard in cluster/clocks.py.
         vector: The version vector of the rows in the file.
         purged: A version vector of the tombstones that have been purged; see crdt/table.py.
-        members: The other nodes of the cluster, and this node's ids; see cluster/incarnations.py.
+        members: The other nodes of the cluster, and this node's own ids; see saved_members.py.
         keep: The --keep rules that were in force.
         clock_time: The unadjusted system time of the last save, or 0 if version 4 wrote the file.
         warnings: Why the node may have lacked some of the cluster's writes. A backup reports these.

@@ -488,7 +488,7 @@ def test_restarts_while_alone_leave_no_dead_member(network, disks, trio, monkeyp
         node = network.start("h3:1", file=node.release_file())
         network.run(3)
         stop(network, "h3:1")
-    assert len(node.app.cluster.incarnations.members_to_save()) <= 5  # two peers, three own ids
+    assert len(node.app.cluster.incarnations.previous_ids_to_save()) <= 2
 
     network.start("h4:1", file=node.release_file())
     network.run(10)
@@ -505,7 +505,7 @@ def test_a_node_stops_saving_the_ids_that_its_peers_never_knew(network, disks, t
     network.heal()
     node = network.start("h3:1", file=unknown.release_file())
     network.run(3)
-    assert unknown.id not in [each.id for each in node.app.cluster.incarnations.members_to_save()]
+    assert unknown.id not in node.app.cluster.incarnations.previous_ids_to_save()
 
 
 def test_a_new_node_gets_its_writer_id_from_a_slow_peer(network, trio):
