@@ -25,18 +25,33 @@ def load_json(data: bytes, **options: Any) -> Any:
 
 
 def _is_too_deep(data: bytes) -> bool:
-    """Return whether more than MAX_DEPTH arrays and objects are ever open. Takes linear time.
+    r"""Return whether more than MAX_DEPTH arrays and objects are ever open. Takes linear time.
+
+    A loop over the bytes would be slow in Python, so each stage is a bulk operation. Here + is
+    the step 1 of an opening bracket, and - is the step -1 of a closing bracket:
+
+        The document                                {"a": [1], "b\"[": {}}
+        1. Drop escaped backslashes and quotes.     {"a": [1], "b[": {}}
+        2. Keep only the steps and the quotes.      +""+-"+"+--
+        3. Drop the strings, with their brackets.   ++-+--
+        4. Add up the steps to get each depth.      1 2 1 2 1 0
 
     After a syntax error the count may be wrong, but json.loads() does not read beyond that error.
     """
+    # 1. Afterwards, each remaining quote begins or ends a string.
     if b"\\" in data:
-        # Drop the escaped backslashes and quotes, so that each remaining quote delimits a string.
         data = data.replace(b"\\\\", b"").replace(b'\\"', b"")
+
+    # 2. Most documents end here, because they have too few opening brackets to be too deep.
     steps_and_quotes = data.translate(BRACKETS_TO_STEPS, delete=ALL_BUT_BRACKETS_AND_QUOTES)
     if steps_and_quotes.count(1) <= MAX_DEPTH:
         return False
 
-    # Brackets in a string do not count. Most strings have none, and dropping those first is faster.
-    outside_strings = steps_and_quotes.replace(b'""', b"").split(b'"')[::2]
-    steps = memoryview(b"".join(outside_strings)).cast("b")
+    # 3. Between the quotes, every second piece is a string. Most strings have no bracket and are
+    # now empty, so dropping those first leaves far fewer pieces.
+    pieces = steps_and_quotes.replace(b'""', b"").split(b'"')
+    outside_strings = b"".join(pieces[::2])
+
+    # 4. The cast reads each byte as a signed number.
+    steps = memoryview(outside_strings).cast("b")
     return max(accumulate(steps, initial=0)) > MAX_DEPTH
