@@ -6,8 +6,8 @@ subtotal: the amount that this node has seen, which is subtracted from then on. 
 and a concurrent increment raises the subtotal to 7, then 2 still counts; see crdt/resets.py.
 garbage.py later removes the subtotals that are fully erased.
 
-Both functions need the store's lock. `writer` is the id under which they write their rows, and
-`now` is the Unix time in seconds, which selects the window of an entry that has no time of its own.
+reset() and delete() need the store's lock. `writer` is the id under which they write their rows,
+and `now` is the Unix time in seconds, which selects the window of an entry without its own time.
 """
 
 from collections import defaultdict
@@ -38,14 +38,23 @@ def delete(state: State, writer: str, write: Write, now: float) -> None:
     """Erase all windows of each entry's counter."""
     for entry in write.entries:
         counter = entry.name.counter
-
-        # A deletion must erase the name from the data files even if the counter no longer exists.
-        # For example, requests/alice@1h may have expired, yet remain in SQLite's unused space. A
-        # node vacuums its file only if it sees signs of a deleted counter (see disk/erasure.py), so
-        # create an empty counter to delete. If the rows already exceed this node's capacity, that
-        # step is skipped, and the name may remain in the files.
-        if not state.index.of(counter) and not capacity.has_too_many_rows(state):
-            state.sums.create(writer, counter, entry.window(state.calendar, now), amount=0)
+        if not state.index.of(counter):
+            _create_placeholder(state, writer, counter, entry.window(state.calendar, now))
 
         to_erase = {each.key: each.amounts.written for each in state.index.of(counter)}
         state.corrections.erase(writer, to_erase)
+
+
+def _create_placeholder(state: State, writer: str, counter: str, window: int) -> None:
+    """Create a counter with a count of 0, so that deleting it erases its name from the data files.
+
+    Suppose that requests/alice@1h has expired, and Alice then asks to be erased. The counter is no
+    longer in the store, but its name may remain in the unused space of each node's SQLite file.
+    Only a vacuum removes that, and a node vacuums only after it has seen a counter being deleted;
+    see disk/erasure.py. Deleting a counter that does not exist would write no row, so no node would
+    see it. Deleting the placeholder replicates like any other deletion.
+
+    A node whose rows already exceed its capacity creates nothing, so the name may then remain.
+    """
+    if not capacity.has_too_many_rows(state):
+        state.sums.create(writer, counter, window, amount=0)
