@@ -1,4 +1,4 @@
-"""A node shares a cluster with 6.2 and later, and refuses to sync with a version before 5.4."""
+"""A node shares a cluster with 7.0 and later, and refuses to sync with a version before 5.4."""
 
 import signal
 
@@ -79,7 +79,7 @@ def test_a_first_node_without_seeds_waits_if_it_has_skipped_5_4(
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("has_data_files", [False, True])
-@pytest.mark.parametrize("version", ["6.2", "7.0", "7.1"])
+@pytest.mark.parametrize("version", ["7.0", "7.1", "7.2"])
 def test_a_cluster_is_upgraded_and_downgraded_one_node_at_a_time(
     version, has_data_files, start_process, restart, tmp_path
 ):
