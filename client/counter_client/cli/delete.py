@@ -140,14 +140,7 @@ def delete_if_empty(runner: Runner, names: list[str], *, strict: bool) -> list[s
 
 def list_spared(send: Callable[[list[AnyRow]], BatchResult], batch: list[AnyRow]) -> list[str]:
     """Send a batch, and return the names that have counts. Any other rejection raises `Refused`."""
-    try:
-        rejected = send(batch).rejected
-    except Refused as error:
-        if error.type != "about:blank":
-            raise
-        # The batch is well formed, so the node does not know its mode.
-        raise Refused(f"--empty needs nodes of version 7.0 or later: {error}") from error
-
+    rejected = send(batch).rejected
     for row, reason in rejected:
         # A retry gets KEY_REUSED for a counter that its first attempt spared, if that is 0 again.
         if reason.type not in (Problem.OUT_OF_BOUNDS, Problem.KEY_REUSED):

@@ -215,8 +215,8 @@ def test_delete_empty_reports_an_unconfirmed_deletion(run, scripted_node, one_ro
     assert run("delete", "--empty", "--strict", "x", "--servers", node).status == 4
 
 
-def test_delete_empty_says_if_the_node_is_too_old(run, scripted_node):
-    refusal = {"type": "about:blank", "detail": "mode must be add or set or delete"}
+def test_delete_empty_stops_if_the_node_refuses_its_dry_run(run, scripted_node):
+    refusal = {"type": "about:blank", "detail": "the batch is invalid"}
     node = scripted_node(response(200, {"name": "x", "count": 0}), response(400, refusal))
     status, _, errors = run("delete", "--empty", "x", "--servers", node)
-    assert (status, "needs nodes of version 7.0" in errors, len(node.requests)) == (1, True, 2)
+    assert (status, "the batch is invalid" in errors, len(node.requests)) == (1, True, 2)
