@@ -110,7 +110,7 @@ def check_header(path: str) -> None:
         raise DataFileError(f"{path} is damaged or is not a data file; give --data another file")
     if version < FORMAT:
         problem = f"{path} has format {version}, from a version before 4.2"
-        raise ConfigError(f"{problem}; convert it as docs/upgrading.md describes")
+        raise ConfigError(f"{problem}; convert it as docs/old-data-files.md describes")
     if version > FORMAT:
         raise ConfigError(f"{path} is from a later version; upgrade this node")
 

@@ -147,8 +147,8 @@ def write_history_before_version_4(version, start_old_cluster, folder):
 @pytest.mark.parametrize("version", ["2.0", "2.1", "3.0", "3.1"])
 def test_a_data_file_before_version_4_keeps_every_count(version, start_old_cluster, tmp_path):
     _, expected = write_history_before_version_4(version, start_old_cluster, tmp_path)
-    commands = read_commands("From 2.0") if version == "2.0" else []
-    commands += [*read_commands("From 2.1 to 3.1"), "counter export"]
+    commands = read_commands("Format 4, written by 2.0") if version == "2.0" else []
+    commands += [*read_commands("Format 5, written by 2.1, 3.0 or 3.1"), "counter export"]
     assert read_export(follow(commands, tmp_path)) == expected
 
 
@@ -162,9 +162,9 @@ def test_a_backup_before_version_4_keeps_every_count(
     backup = run_program(*program, subcommand, f"--data={tmp_path}/counts.db")
     (rescue / "backup.jsonl").write_text(backup)
 
-    unpack_3_1, *export_and_import = read_commands("From 2.1 to 3.1")
+    unpack_3_1, *export_and_import = read_commands("Format 5, written by 2.1, 3.0 or 3.1")
     if version == "2.0":
-        unpack_2_1, *_ = read_commands("From 2.0")
+        unpack_2_1, *_ = read_commands("Format 4, written by 2.0")
         restore = [unpack_2_1, find_inline_command("python 2.1/counter_server.py import")]
     else:
         restore = [find_inline_command("python 3.1/counter_server.py restore")]
@@ -202,7 +202,7 @@ def test_a_file_of_format_7_keeps_every_count_member_and_key(
     if source == "crashed node":
         for path in tmp_path.glob("counts.db*"):
             shutil.copy(path, rescue)
-    follow(read_commands("From 4.0 or 4.1"), rescue)
+    follow(read_commands("Format 7, written by 4.0 or 4.1"), rescue)
 
     data = f"--data={rescue}/counts.db"
     node = start_successor(second, data, "--join-timeout=0", *OPTIONS_OF_VERSION_4)
