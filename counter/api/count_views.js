@@ -15,7 +15,6 @@
   const UNSTABLE_SEGMENT = /(^|\/)\.{0,2}(\/|$)/; // an empty segment of a path, or . or ..
   const HOST = /^[a-z-]+:\/\/(?:www\.)?([\w.-]*\w)/;
   const INDEX_FILE = /\/index\.html?$/; // /docs/index.html is the same page as /docs/.
-  const HASH_ROUTE = /^#!?(\/[^?#]*)(?:\?([^#]*))?/; // Matches #/docs?tab=2, but not #comments.
   const ROBOT_PATTERNS = [
     /^(?!mozilla\/|opera\/|\[fb)/i, // "[FB" begins the user agent of Facebook's in-app browser.
     /compatible;|https?:|\b(?!cubot)\w*bot\b|crawl|spider|headless/i,
@@ -181,10 +180,15 @@
     return dailyName("views", page);
   }
 
-  // Returns the parts of a route such as #/docs?tab=2. Both are empty if the URL has no route.
+  // Some applications keep the current page in the URL's fragment, as in #/docs?tab=2 or #!/docs.
+  // Returns the path and the query of such a route. Both are empty for an anchor, such as #top.
   function hashRoute() {
-    const [, path = "", query = ""] = location.hash.match(HASH_ROUTE) ?? [];
-    return {path, query};
+    const [, fragment = ""] = location.hash.split("#"); // A second # starts the route's own anchor.
+    const route = fragment.replace(/^!/, "");
+    if (!route.startsWith("/")) return {path: "", query: ""};
+
+    const [path] = route.split("?");
+    return {path, query: route.slice(path.length + 1)};
   }
 
   // Returns a parameter's first value in the query of the URL or of its route, or null.
