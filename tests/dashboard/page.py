@@ -18,6 +18,7 @@ PAGE_CHANGED = (
     StaleElementReferenceException,
 )
 CSS = "css selector"
+BLANK = "about:blank"
 LAYOUTS = [(390, "dark"), (1280, "light")]
 
 RUN_AXE = """
@@ -32,6 +33,15 @@ return [...document.querySelectorAll("body *")].filter(element => {
   const isCut = element.matches(".name, .total") && element.scrollWidth > element.clientWidth;
   return element.checkVisibility() && (isOutside || isCut);
 }).map(element => element.outerHTML);
+"""
+FIND_CLICKABLE = """
+const [selector, text] = arguments;
+return [...document.querySelectorAll(selector)].find(element => {
+  const box = element.closest("select") ?? element; // An option has no box of its own.
+  const isVisible = box.checkVisibility({visibilityProperty: true, opacityProperty: true});
+  const hasText = element.innerText.replace(/\\s+/g, " ").includes(text);
+  return isVisible && hasText && !element.disabled;
+});
 """
 READ_CARDS = """
 const read = (parent, selector) => [...parent.querySelectorAll(selector)]
@@ -57,9 +67,21 @@ class Page:
         self.open_url(f"{node.url}/#{fragment}")
 
     def open_url(self, url):
-        self.browser.get("about:blank")  # changing only the fragment would not reload
+        if self.browser.current_url != BLANK:
+            self.browser.get(BLANK)  # Changing only the fragment would not reload.
         self.browser.get(url)
         wait_until(lambda: self.read_all(".summary, .message, #sign-in"))
+
+    def go_to(self, fragment):
+        """Change to another view as a link would, which is much faster than loading the page."""
+        script = """addEventListener("hashchange", () => arguments[1](), {once: true});
+            location.hash = arguments[0]"""
+        self.browser.execute_async_script(script, fragment)
+        self.find("#content[aria-busy=false]")
+
+    def _send_command(self, name, parameters):
+        """Send a CDP command whose effect the next test does not inherit; see isolation.py."""
+        self.browser.execute("executeCdpCommand", {"cmd": name, "params": parameters})
 
     def find(self, selector):
         return wait_until(lambda: self.browser.find_elements(CSS, selector))[0]
@@ -102,13 +124,11 @@ class Page:
         """Click the first visible, enabled match that contains `text`."""
 
         def try_to_click():
-            try:
-                for element in self.browser.find_elements(CSS, selector):
-                    if element.is_displayed() and element.is_enabled() and text in element.text:
-                        element.click()
-                        return True
-            except PAGE_CHANGED:
-                return False
+            with contextlib.suppress(*PAGE_CHANGED):
+                if element := self.browser.execute_script(FIND_CLICKABLE, selector, text):
+                    element.click()
+                    return True
+            return False
 
         wait_until(try_to_click)
 
@@ -118,7 +138,11 @@ class Page:
         point = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
         for kind, points in ("touchStart", [point]), ("touchEnd", []):
             event = {"type": kind, "touchPoints": points}
-            self.browser.execute_cdp_cmd("Input.dispatchTouchEvent", event)
+            self._send_command("Input.dispatchTouchEvent", event)
+
+    def paste(self, selector, text):
+        self.focus(selector)
+        self._send_command("Input.insertText", {"text": text})
 
     def scroll_to(self, top):
         """Scroll, and wait until the page has come to rest."""
@@ -158,21 +182,21 @@ class Page:
     @contextlib.contextmanager
     def hold_requests(self, pattern):
         """Delay requests whose URL matches a pattern until the end of the block."""
-        self.browser.execute_cdp_cmd("Fetch.enable", {"patterns": [{"urlPattern": pattern}]})
+        self._send_command("Fetch.enable", {"patterns": [{"urlPattern": pattern}]})
         try:
             yield
         finally:
-            self.browser.execute_cdp_cmd("Fetch.disable", {})
+            self._send_command("Fetch.disable", {})
 
     @contextlib.contextmanager
     def fail_requests(self, pattern):
         """Within the block, requests whose URL matches a pattern get no response."""
-        self.browser.execute_cdp_cmd("Network.enable", {})
-        self.browser.execute_cdp_cmd("Network.setBlockedURLs", {"urls": [pattern]})
+        self._send_command("Network.enable", {})
+        self._send_command("Network.setBlockedURLs", {"urls": [pattern]})
         try:
             yield
         finally:
-            self.browser.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+            self._send_command("Network.setBlockedURLs", {"urls": []})
 
     def download(self):
         """Download the CSV, and return its lines."""
@@ -183,12 +207,12 @@ class Page:
 
     def set_layout(self, width, scheme, height=900, scale=1):
         size = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}
-        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+        self._send_command("Emulation.setDeviceMetricsOverride", size)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
-        self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+        self._send_command("Emulation.setEmulatedMedia", {"features": features})
 
     def set_zone(self, name):
-        self.browser.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": name})
+        self._send_command("Emulation.setTimezoneOverride", {"timezoneId": name})
 
     def check_layouts(self, axe_source):
         """Check for accessibility problems and clipped text, on a phone and on a desktop."""
