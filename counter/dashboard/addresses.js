@@ -1,0 +1,83 @@
+// Turns the address of a web page into the names under which count_views.js may have counted it.
+// Each name is given from its first slash on, and as the dashboard shows it:
+//
+//   https://example.com/pricing/#faq   /pricing
+//   www.example.com/caf%C3%A9          /café
+//   /?p=12&utm_source=x                /?p=12, and then the home page
+
+import {formatName} from "dashboard/format.js";
+
+const URL_OR_PATH = /^(https?:\/)?\/[^/]/i;
+const HOSTS = [
+  /^([\p{L}\p{M}\p{N}_-]+\.)+([\p{L}\p{M}]{2,}|xn--[\w-]+)\.?$/iu, // example.com, but not v1.2
+  /^(\d{1,3}\.){3}\d{1,3}$/,
+  /^\[[\da-f:.]+\]$/i,
+  /^localhost$/i,
+];
+const PATH_ENDING = /\/+(index\.html?)?$/; // This is no part of a page's name.
+// Every page's name has a slash, but only that of the home page, views/@1d, ends in one.
+const HOME_PAGE = "/@1d";
+const MAX_PARAMETERS = 64; // Each costs the node a search.
+// count_views.js cuts a page's name at 240 bytes, which include a site's part, such as site:docs/.
+// An address does not tell that part's length, so the second cut leaves 60 bytes for it.
+const CUTS_IN_BYTES = [240, 180];
+
+/** Return the URL that a text stands for, or null if the text is no address. */
+export function parseAddress(text) {
+  if (URL_OR_PATH.test(text)) return URL.parse(text, "https://example.com");
+
+  // Browsers show an address without its scheme.
+  const address = text.replace(/^\/\//, "");
+  const [hostAndPort] = address.split(/[/?#]/);
+  const host = hostAndPort.replace(/:\d+$/, "");
+  if (!HOSTS.some(pattern => pattern.test(host))) return null;
+
+  // With nothing after it, bing.com or logo.png is more likely a part of a name.
+  const mayBeName = host === address && !/^www\./i.test(host);
+  return mayBeName ? null : URL.parse(`https://${address}`);
+}
+
+/**
+ * Return the names that the page at a URL may have, with the most specific first. Only the site
+ * knows which parameters name a page, so the list has them all, then each, and then none.
+ */
+export function listPageNames(url) {
+  const route = parseHashRoute(url.hash);
+  const path = url.pathname.replace(PATH_ENDING, "") || "/";
+  const page = decodeEscapes(route.path ? `${path}#${route.path}` : path);
+
+  const parameters = [...new URLSearchParams(`${url.search}&${route.query}`)]
+    .filter(([key]) => !key.startsWith("utm_")) // These describe a campaign.
+    .slice(0, MAX_PARAMETERS)
+    .map(([key, value]) => `${key}=${value}`);
+  const queries = parameters.length > 0 ? [parameters.toSorted().join("&"), ...parameters] : [];
+
+  const cutPages = CUTS_IN_BYTES.map(maxBytes => truncate(page, maxBytes));
+  const pages = page === "/" ? [HOME_PAGE] : [page, ...cutPages];
+  return [...new Set([...queries.map(query => `${page}?${query}`), ...pages])];
+}
+
+/** Like formatName(), but also for escapes in lower case, which some sites have in their URLs. */
+export function decodeEscapes(text) {
+  return formatName(text.replace(/%[\da-f]{2}/gi, match => match.toUpperCase()));
+}
+
+/**
+ * Some applications keep the current page in the URL's fragment, as in #/docs/?tab=2 or #!/docs.
+ * Return the path and the query of such a route. Both are empty for an anchor, such as #top.
+ */
+function parseHashRoute(hash) {
+  const [, fragment = ""] = hash.split("#"); // A second # starts the route's own anchor.
+  const route = fragment.replace(/^!/, "");
+  const [path] = route.split("?");
+  if (path && !path.startsWith("/")) return {path: "", query: ""};
+  return {path: path.replace(/\/+$/, ""), query: route.slice(path.length + 1)};
+}
+
+/** Return as many characters of a page as fit in `maxBytes` of a name, where % and @ are escaped. */
+function truncate(page, maxBytes) {
+  const escaped = page.replace(/[%@]/g, encodeURIComponent);
+  const {read} = new TextEncoder().encodeInto(escaped, new Uint8Array(maxBytes));
+  const withWholeEscapes = escaped.slice(0, read).replace(/%.?$/, "");
+  return decodeURIComponent(withWholeEscapes);
+}
