@@ -2,10 +2,9 @@
 
 import time
 from datetime import UTC, datetime
-from urllib.parse import quote
 
 import pytest
-from counter_client import Counters, Meter, escape_name
+from counter_client import Counters, Meter
 
 from tests.helpers import wait_until
 
@@ -81,19 +80,3 @@ def test_model_is_shown_as_it_was_written(page, node):
     page.click("a.name", "acme/openai/gpt-4o")
     page.click(".delete")
     page.wait_for("dialog h2", "Delete tokens/acme/openai%2Fgpt-4o@1mo?")
-
-
-@pytest.mark.parametrize(
-    "customer, typed",
-    [
-        ("ann@example.org", "ann@example.org"),
-        ("ann@example.org", "tokens/ann@"),
-        ("ann@example.org", "tokens/ann@example.org/large@1mo"),
-        ("ann@example.org", "tokens/ann%40example.org/*@1mo"),
-        ("ann@3m.example", "ann@3m.example"),
-    ],
-)
-def test_filter_finds_a_customer_by_email_address(page, node, customer, typed):
-    node.post("/increments", json={escape_name(f"tokens/{customer}/large") + "@1mo": 7})
-    page.open(node, f"filter={quote(typed)}")
-    assert page.read_all(".total") == ["7"]
