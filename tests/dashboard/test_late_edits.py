@@ -6,7 +6,8 @@ import time
 import pytest
 
 from counter import dashboard
-from counter.api import readiness, writes
+from counter.api import readiness
+from counter.api.writing import writes
 from tests.helpers import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.heavy

@@ -384,7 +384,7 @@ def test_failure_to_reserve_is_logged(app, monkeypatch):
     def refuse(*_arguments, **_options):
         raise Invalid("this node is misconfigured")
 
-    monkeypatch.setattr("counter.api.write_concerns.parse", refuse)
+    monkeypatch.setattr("counter.api.writing.write_concerns.parse", refuse)
     with app.chat("hello") as response:
         assert response.status_code == 503
     assert "this node is misconfigured" in app.log.read_text()

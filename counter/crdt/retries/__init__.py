@@ -16,5 +16,5 @@ The other modules fit ten million records into little memory, and can be skipped
     keylog.py         All the pages of a node.
     key_index.py      Finds the page that has a key's record.
 
-api/idempotency.py parses the headers, and computes the hashes.
+api/writing/idempotency.py parses the headers, and computes the hashes.
 """

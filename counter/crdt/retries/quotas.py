@@ -2,8 +2,9 @@
 
 A node that is full rejects requests with new keys. So keys are grouped into *quotas*: one for each
 tenant (a caller that may write only under certain prefixes), a public one for untrusted callers,
-and one for other keys with a long TTL. The remaining keys have no quota; see api/idempotency.py.
-A quota may fill half of the space that all other keys leave free. With a capacity of 100:
+and one for other keys with a long TTL. The remaining keys have no quota; see
+api/writing/idempotency.py. A quota may fill half of the space that all other keys leave free. With
+a capacity of 100:
 
     1. Tenant A can store 50 keys, which leaves 50 free.
     2. Tenant B can then store 25 keys, which leaves 25 free.

@@ -25,7 +25,7 @@ CHARACTERS_PER_KEY = 150  # This much text, once compressed, takes about the mem
 
 @dataclass(slots=True)
 class IdempotencyKey:
-    """A request's Idempotency-Key header and related details, as parsed by api/idempotency.py.
+    """A request's Idempotency-Key header and related details; see api/writing/idempotency.py.
 
     Two tenants may both choose the key "event-1", and their keys must not collide. So a node with
     access tokens hashes each key together with a *namespace*, a name prefix such as tokens/acme/.

@@ -37,5 +37,5 @@ def stall(monkeypatch):
         stall.has_begun.set()
         assert stall.may_end.wait(DEADLINE_S)
 
-    monkeypatch.setattr("counter.api.readiness.admit", admit_slowly)
+    monkeypatch.setattr("counter.api.writing.preconditions.admit", admit_slowly)
     return stall

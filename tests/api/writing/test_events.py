@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from counter.api.events import MAX_EVENTS
+from counter.api.writing.events import MAX_EVENTS
 from tests.api.callers import bearer, is_replay
 from tests.helpers import get_problem
 

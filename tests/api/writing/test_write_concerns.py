@@ -29,7 +29,7 @@ def test_a_durable_write_is_saved_while_it_waits_for_acks(start_node, tmp_path, 
         wait_until(lambda: node.app.data_file.unsaved_writes == 0)
         return 2
 
-    monkeypatch.setattr("counter.api.write_concerns.wait_for_acks", wait_for_acks)
+    monkeypatch.setattr("counter.api.writing.write_concerns.wait_for_acks", wait_for_acks)
     monkeypatch.setattr("counter.disk.datafile.SAVE_INTERVAL_S", HOUR)
     node = start_node(data=str(tmp_path / "data"))
     assert node.post("/increment?acks=2&durable=true").status_code == 200

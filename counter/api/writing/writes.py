@@ -9,10 +9,11 @@ crdt/resets.py explains how resets and deletions replicate.
 
 from collections.abc import Iterable
 
-from counter.api import idempotency, readiness, reads, unique_counters, write_concerns
+from counter.api import readiness, reads
 from counter.api.params import Query, parse_integer
 from counter.api.router import Request
-from counter.api.write_concerns import CONCERN_PARAMETERS, Confirmation, WriteConcern
+from counter.api.writing import idempotency, preconditions, unique_counters, write_concerns
+from counter.api.writing.write_concerns import CONCERN_PARAMETERS, Confirmation, WriteConcern
 from counter.errors import Invalid
 from counter.http.exchange import Response, json_response
 from counter.model.names import PLAIN, Name
@@ -63,7 +64,7 @@ def commit(node: Node, request: Request, write: Write, concern: WriteConcern | N
     if concern and concern.is_strict:
         return _commit_strictly(node, request, write, concern)
 
-    readiness.admit(node, write, concern)
+    preconditions.admit(node, write, concern)
     if write.action is not Action.INCREMENT:
         _drop_if_abandoned(node, request, write)
     return node.replicator.commit(write, now=node.clock.time())
@@ -96,7 +97,7 @@ def _commit_strictly(node: Node, request: Request, write: Write, concern: WriteC
         return concern.has_timed_out(node.clock.monotonic()) or request.http.has_disconnected()
 
     readiness.require_joined(node, timeout_s=concern.timeout_s)
-    readiness.admit(node, write, concern)
+    preconditions.admit(node, write, concern)
     return node.strict_writes.commit(write, concern.deadline, has_given_up)
 
 

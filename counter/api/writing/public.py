@@ -15,8 +15,8 @@ total, unless the node is so full that it rejects that write too.
 from dataclasses import replace
 from importlib import resources
 
-from counter.api import idempotency, readiness, writes
 from counter.api.router import Request
+from counter.api.writing import idempotency, preconditions, writes
 from counter.errors import Rejected
 from counter.http.exchange import Response
 from counter.model.names import Name, parse_name, suffix_of
@@ -42,7 +42,7 @@ def increment_if_permitted(node: Node, request: Request) -> Response:
     # Adding a member to a unique counter is already idempotent, and so needs no idempotency key.
     key = None if entry.member else idempotency.parse_public_key(request)
     write = Write([entry], idempotency_key=key, is_public=True)
-    readiness.admit(node, write)
+    preconditions.admit(node, write)
 
     now = node.clock.time()
     if key and key.sent_at:

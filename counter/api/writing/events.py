@@ -20,11 +20,12 @@ rejected does not affect the others. The response has the outcome of each, and i
 from dataclasses import replace
 from http import HTTPStatus
 
-from counter.api import batches, fullness, idempotency, readiness, write_concerns
+from counter.api import fullness
 from counter.api.accuracy import describe_accuracy
 from counter.api.params import MAX_QUOTED, parse_json, parse_time
 from counter.api.router import Request
-from counter.api.write_concerns import Confirmation, WriteConcern
+from counter.api.writing import batches, idempotency, preconditions, write_concerns
+from counter.api.writing.write_concerns import Confirmation, WriteConcern
 from counter.crdt.table import WriteId
 from counter.errors import Invalid, Reason, Rejected
 from counter.http.exchange import Response, describe_problem, json_response
@@ -74,7 +75,7 @@ def _apply_events(
             outcomes.append(describe_problem(event))
             continue
         try:
-            readiness.admit(node, event, concern)
+            preconditions.admit(node, event, concern)
             result = node.replicator.apply(event, now=node.clock.time())
         except Rejected as error:
             outcomes.append(_handle_rejection(node, error, has_counted=bool(write_ids)))

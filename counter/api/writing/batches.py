@@ -25,20 +25,13 @@ from datetime import tzinfo
 from functools import lru_cache
 from typing import Any
 
-from counter.api import (
-    batch_modes,
-    fullness,
-    idempotency,
-    long_requests,
-    readiness,
-    write_concerns,
-    writes,
-)
+from counter.api import fullness, long_requests, readiness
 from counter.api.accuracy import describe_accuracy
-from counter.api.dry_runs import describe_forecast
 from counter.api.params import MAX_AMOUNT, MAX_QUOTED, Query, parse_json, parse_time
 from counter.api.router import Request
-from counter.api.write_concerns import CONCERN_PARAMETERS, WriteConcern
+from counter.api.writing import batch_modes, idempotency, write_concerns, writes
+from counter.api.writing.dry_runs import describe_forecast
+from counter.api.writing.write_concerns import CONCERN_PARAMETERS, WriteConcern
 from counter.errors import Invalid, Rejected
 from counter.http.exchange import Response, describe_problem, encode_json, json_response
 from counter.model.names import parse_name
