@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from counter.cluster.membership import SLOW_AFTER_S
+from counter.cluster.sync_state import SLOW_AFTER_S
 from tests.scenarios.broken_syncs import fail_syncs
 from tests.simulation.network import NEVER
 
@@ -76,12 +76,15 @@ def test_only_a_durable_write_without_acks_waits(disks, trio, query):
     assert time_increment(trio[0], query) == NO_WAIT
 
 
-@pytest.mark.parametrize("state", [{"was_fetched": False}, {"is_stopping": True}])
-def test_a_peer_that_joins_or_stops_is_not_awaited(disks, trio, state):
+@pytest.mark.parametrize("is_joining", [True, False])
+def test_a_peer_that_joins_or_stops_is_not_awaited(disks, trio, is_joining):
     freeze(trio[1:])
     peers = trio[0].peers
     for peer in peers.active():
-        peers.update(peer.id, lambda latest: replace(latest, **state))
+        if is_joining:
+            peers.update_sync(peer.id, was_fetched=False)
+        else:
+            peers.update(peer.id, lambda latest: replace(latest, is_stopping=True))
     assert time_increment(trio[0]) == NO_WAIT
 
 

@@ -11,8 +11,8 @@ import itertools
 import pytest
 
 from counter.cluster import messages
-from counter.cluster.membership import SLOW_AFTER_S
 from counter.cluster.protocol import SYNC
+from counter.cluster.sync_state import SLOW_AFTER_S
 from counter.errors import PeerError
 from counter.node.cleanup import CLEANUP_INTERVAL_S
 from tests.helpers import list_rows, send
