@@ -22,3 +22,9 @@ export function resetAge() {
   timer = setInterval(showAge, TICK_MS);
   showAge();
 }
+
+/** Call this when the page no longer shows any numbers. */
+export function hideAge() {
+  clearInterval(timer);
+  byId("age").hidden = true;
+}
