@@ -36,7 +36,7 @@ createImageBitmap(new Blob([Uint8Array.fromBase64(png)])).then(image => {
 """
 
 
-def test_firefox_draws_a_partial_bar_with_stripes(noon, node):
+def test_firefox_draws_a_partial_bar_with_stripes(node):
     from tests.dashboard.page import Page  # needs Selenium, which is optional
 
     node.post("/increment/views@1d").raise_for_status()

@@ -1,17 +1,17 @@
 """The dashboard's warning while its node fetches the writes that it has missed."""
 
-import json
 import threading
+from pathlib import Path
 
 import pytest
 
 from counter.errors import Reason, Rejected
 from counter.store.store import Store
-from tests.helpers import wait_until, write_private
+from tests.helpers import run_program, wait_until, write_private
 
 pytestmark = pytest.mark.heavy
 
-# Records each state of the page that has neither a warning nor hidden buttons.
+# Records each total that the page shows without a warning, or with its edit buttons.
 RECORD_UNWARNED_TOTALS = """
 window.unwarnedTotals = new Set();
 new MutationObserver(() => {
@@ -59,81 +59,6 @@ def test_warning_stays_until_the_missed_writes_are_shown(page, start_node, tmp_p
     assert page.browser.execute_script("return [...unwarnedTotals]") == ["234"]
 
 
-# Plays the polls of a story, and returns whether the page warns after each GET /peers.
-PLAY = """
-const [polls, done] = arguments;
-const {ApiError} = await import("dashboard/api.js");
-const {CatchUp} = await import("dashboard/catchup.js");
-const catchUp = new CatchUp();
-const played = [];
-for (const poll of polls) {
-  if (poll === "outage") {
-    catchUp.recordOutage();
-    played.push(poll);
-    continue;
-  }
-  const [healths, response] = poll;
-  catchUp.recordPeers(healths.split(" ").filter(Boolean).map(health => (
-    {state: health === "dead" ? "dead" : "active", reachable: health === "up"})));
-  const warns = catchUp.isUnderWay;
-  let received = null;
-  const hasFetched = await catchUp.fetchMissedWrites(async () => {
-    received = response ?? "an unexpected fresh read";
-    if (response >= 400) throw new ApiError(response, "failed");
-    return {nodes: response};
-  });
-  if (hasFetched) catchUp.recordNewNumbers();
-  played.push([healths, received, warns]);
-}
-done(played);
-"""
-
-# A poll is (the peers' health, the fresh read's `nodes` or error status, whether the page warns).
-# None means that no fresh read is sent.
-STORIES = {
-    "no outage, while peers join, miss heartbeats and die": [
-        (healths, None, False) for healths in ("", "up", "up silent", "up up", "up dead")
-    ],
-    "the node takes its peer for dead at first": [
-        "outage",
-        ("dead", 1, True),
-        ("up", 504, True),
-        ("up", 2, True),
-        ("up", None, False),
-        ("up up", None, False),
-    ],
-    "the read misses a peer that was up": [
-        "outage",
-        ("up", 1, True),
-        ("up", 2, True),
-        ("up", None, False),
-    ],
-    "a peer hangs, is declared dead, and returns": [
-        "outage",
-        ("up silent", 504, True),
-        ("up dead", 2, True),
-        ("up dead", None, False),
-        ("up up", 3, True),
-        ("up up", None, False),
-    ],
-    "a partition heals": [("dead", None, False), ("up", 2, True), ("up", None, False)],
-    "a peer stays active but unreachable": [
-        "outage",
-        *[("up silent", 504, True)] * 60,
-        ("up silent", None, False),
-    ],
-    "the node restarts alone, and is then called": [
-        "outage",
-        ("", None, False),
-        ("up", 503, True),
-        ("up", 2, True),
-        ("up", None, False),
-    ],
-    "the read is refused": ["outage", ("up", 401, True), ("up", None, False)],
-}
-
-
-def test_fresh_reads_are_sent_only_while_writes_may_be_missing(page, node):
-    page.open(node)
-    played = {name: page.browser.execute_async_script(PLAY, STORIES[name]) for name in STORIES}
-    assert played == json.loads(json.dumps(STORIES))
+def test_fresh_reads_are_sent_only_while_writes_may_be_missing():
+    rules = Path(__file__).parent / "rules"
+    run_program("node", "--import", "./setup.mjs", "--test", "catchup.test.mjs", cwd=rules)
