@@ -1,13 +1,12 @@
 """The dashboard's warning while its node fetches the writes that it has missed."""
 
 import threading
-from pathlib import Path
 
 import pytest
 
 from counter.errors import Reason, Rejected
 from counter.store.store import Store
-from tests.helpers import run_program, wait_until, write_private
+from tests.helpers import wait_until, write_private
 
 pytestmark = pytest.mark.heavy
 
@@ -57,8 +56,3 @@ def test_warning_stays_until_the_missed_writes_are_shown(page, start_node, tmp_p
     wait_until(lambda: not page.read_all("#problem"))
     assert page.read_all(".actions button") == ["+1", "Set…", "Delete…"]
     assert page.browser.execute_script("return [...unwarnedTotals]") == ["234"]
-
-
-def test_fresh_reads_are_sent_only_while_writes_may_be_missing():
-    rules = Path(__file__).parent / "rules"
-    run_program("node", "--import", "./setup.mjs", "--test", "catchup.test.mjs", cwd=rules)

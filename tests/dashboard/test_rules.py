@@ -28,7 +28,7 @@ def run_table(name, **variables):
     run_program(*command, f"{name}.test.mjs", cwd=RULES, env=os.environ | variables)
 
 
-@pytest.mark.parametrize("name", ["addresses", "poller"])
+@pytest.mark.parametrize("name", ["addresses", "catchup", "gateways", "poller"])
 def test_pure_rules(name):
     run_table(name)
 
