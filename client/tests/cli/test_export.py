@@ -7,7 +7,12 @@ import pytest
 from counter_client import Row
 from counter_client.testing import run_node
 from log_lines import day
-from scripted_node import response
+
+CSV = "name,start,count\norders,,7\n"
+EXPORT = (
+    "HTTP/1.1 200 OK\r\nContent-Type: text/csv\r\nConnection: close\r\n"
+    f"Content-Length: {len(CSV)}\r\n\r\n{CSV}"
+).encode()
 
 
 def test_export_and_import_copy_windows_to_another_cluster(run, load, counter_node):
@@ -45,17 +50,15 @@ def test_export_of_an_incomplete_period_fails(run, monkeypatch):
 
 
 def test_export_that_is_cut_short_prints_nothing(run, scripted_node, one_round):
-    whole = response(200, content_type="text/csv", Connection="close")
-    status, output, _ = run("export", "--servers", scripted_node(whole[:-1]))
+    status, output, _ = run("export", "--servers", scripted_node(EXPORT[:-1]))
     assert (status, output) == (69, "")
 
 
 def test_export_that_is_cut_short_is_repeated_and_printed_once(run, scripted_node, monkeypatch):
     monkeypatch.setattr("counter_client.transport.node.PIECE_BYTES", 4)
     monkeypatch.setattr("counter_client.transport.spool.PIECE_BYTES", 4)
-    whole = response(200, {"the": "rows"}, content_type="text/csv", Connection="close")
-    status, output, _ = run("export", "--servers", scripted_node(whole[:-1], whole))
-    assert (status, output) == (0, '{"the": "rows"}')
+    status, output, _ = run("export", "--servers", scripted_node(EXPORT[:-1], EXPORT))
+    assert (status, output) == (0, CSV)
 
 
 def test_export_refuses_a_file_name_in_place_of_the_prefix(run, tmp_path, monkeypatch):
