@@ -4,8 +4,11 @@ import json
 
 import pytest
 from counter_client import Refused
+from counter_client.limits import CounterStorage
 from counter_client.testing import run_node
-from scripted_node import CUT
+from limits import parse
+from limits.strategies import FixedWindowRateLimiter
+from scripted_node import CUT, GENEROUS_TIMEOUTS
 
 from tests.helpers import write_private
 
@@ -13,6 +16,7 @@ TOKENS = """
 write owner
 count page views/@1d
 count page visitors/@1d:unique
+count page limits:@1m
 """
 VIEWS = "views/home@1d"
 VISITORS = "visitors/home@1d:unique"
@@ -45,6 +49,12 @@ def test_other_amounts_and_options_stay_forbidden(url, connect, owner):
         with pytest.raises(Refused, match="may not give an amount or other options"):
             connect(url).increment(VIEWS, **arguments)
     assert owner.count(VIEWS, last=2) == 0
+
+
+def test_a_limiter_that_cannot_see_its_count_admits_nothing(url):
+    storage = CounterStorage(url.replace("http", "counter"), **GENEROUS_TIMEOUTS)
+    with pytest.raises(Refused, match="give it the `write` permission"):
+        FixedWindowRateLimiter(storage).hit(parse("3/minute"), "alice")
 
 
 def test_the_command_counts_but_prints_no_value_that_it_may_not_read(run, owner):
