@@ -365,6 +365,7 @@ def check_that_three_nodes_are_counted(targets, tmp_path):
     [
         ['instance="ip-N",pod="N",service="counter"', 'instance="ip-N",pod="N",service="nodes"'],
         ['instance="ip-N",pod="N"', 'instance="ip-N",kubernetes_pod_name="N"'],
+        ['instance="ip-N",pod="N",namespace="a"', 'instance="ip-N",pod="N",kubernetes_ns="a"'],
         ['instance="host",pod="N"'],
         ['instance="10.0.0.N",pod="N"', 'instance="[fd00::N]",pod="N"'],
         ['instance="10.0.0.N",pod="N"', 'instance="10.1.0.N",pod="N"'],
@@ -374,6 +375,7 @@ def check_that_three_nodes_are_counted(targets, tmp_path):
     ids=[
         "both Services",
         "two kinds of discovery",
+        "only one target has the namespace",
         "instance names the machine",
         "dual stack",
         "two networks",
@@ -404,6 +406,18 @@ def test_start_times_tell_two_pods_of_one_name_from_a_pod_with_two_addresses(
         test["input_series"].append({"series": series, "values": f"{start}x20"})
     alerts = [{"labels": '{alertname="CounterNodesSeparated"}', "value": 2}]
     test["promql_expr_test"][0]["exp_samples"] = alerts if is_firing else []
+    run_alert_tests([test], tmp_path)
+
+
+@pytest.mark.heavy
+def test_the_start_time_of_a_node_that_is_down_does_not_count(tmp_path):
+    """If Prometheus restarts while a node dies, nothing marks that node's metrics as stale."""
+    test = make_cluster_test(None, ['instance="a"'], peers=0)
+    test["promql_expr_test"][0]["exp_samples"] = []
+    test["input_series"] += [
+        {"series": 'process_start_time_seconds{job="counter",instance="a"}', "values": "1x20"},
+        {"series": 'process_start_time_seconds{job="counter",instance="b"}', "values": "2x20"},
+    ]
     run_alert_tests([test], tmp_path)
 
 
@@ -562,6 +576,7 @@ def test_panels_of_the_whole_cluster_add_up_each_node_once(tmp_path):
         'instance="10.0.0.1",namespace="a",pod="counter-0"',
         'instance="[fd00::1]",namespace="a",pod="counter-0"',
         'instance="10.0.0.2",namespace="b",pod="counter-0"',
+        'instance="10.0.0.2",kubernetes_ns="b",pod="counter-0"',
         'instance="box1"',
         'instance="box2"',
     ]
