@@ -79,6 +79,15 @@ class Page:
         self.browser.execute_async_script(script, fragment)
         self.find("#content[aria-busy=false]")
 
+    def open_card(self, node, fragment):
+        """Return the texts of a view's only card. The page is loaded unless it is open already."""
+        if self.browser.current_url.startswith(f"{node.url}/"):
+            self.go_to(fragment)
+        else:
+            self.open(node, fragment)
+        [card] = self.read_cards().values()
+        return card
+
     def _send_command(self, name, parameters):
         """Send a CDP command whose effect the next test does not inherit; see isolation.py."""
         self.browser.execute("executeCdpCommand", {"cmd": name, "params": parameters})
@@ -200,6 +209,8 @@ class Page:
 
     def download(self):
         """Download the CSV, and return its lines."""
+        for earlier_file in self.downloads.glob("*.csv"):
+            earlier_file.unlink()
         self.click(".download")
         [file] = wait_until(lambda: list(self.downloads.glob("*.csv")))
         wait_until(lambda: file.exists() and file.stat().st_size)

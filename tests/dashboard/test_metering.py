@@ -62,13 +62,12 @@ def test_first_month_has_no_chart(page, node):
     assert page.read_all(".chart") == []
 
 
-@pytest.mark.parametrize(
-    "view", ["filter=meters", "match=meters/acme/*@1mo", "match=meters/*@1mo&by=2"]
-)
-def test_bookkeeping_is_listed_on_request_but_never_added_up(page, node, view):
-    page.open(node, view)
-    assert page.read_all(".value") == ["5,000", "300", "1"]
-    assert page.read_all(".total, .chart, .splits") == []
+def test_bookkeeping_is_listed_on_request_but_never_added_up(page, node):
+    page.open(node)
+    for view in "filter=meters", "match=meters/acme/*@1mo", "match=meters/*@1mo&by=2":
+        page.go_to(view)
+        assert page.read_all(".value") == ["5,000", "300", "1"], view
+        assert page.read_all(".total, .chart, .splits") == [], view
 
 
 def test_model_is_shown_as_it_was_written(page, node):

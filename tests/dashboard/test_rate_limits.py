@@ -21,15 +21,16 @@ def node(start_at):
     return node
 
 
-@pytest.mark.parametrize("period", ["today", "this-month", "last-month"])
-def test_limits_list_their_current_window_whatever_the_period(page, node, period):
-    page.open(node, f"period={period}")
-    assert {title: card["rows"] for title, card in page.read_cards().items()} == {
-        "limits:LIMITER per hour": [["al/10/1/hour", "4"]],
-        "limits:LIMITER per day": [["al/50/1/day", "4"]],
-        "requests per hour": [["team/7", "3"], ["user/al", "2"]],
-    }
-    assert page.read_all(".total, .chart, .notes, #period") == []
+def test_limits_list_their_current_window_whatever_the_period(page, node):
+    page.open(node)
+    for period in "today", "this-month", "last-month":
+        page.go_to(f"period={period}")
+        assert {title: card["rows"] for title, card in page.read_cards().items()} == {
+            "limits:LIMITER per hour": [["al/10/1/hour", "4"]],
+            "limits:LIMITER per day": [["al/50/1/day", "4"]],
+            "requests per hour": [["team/7", "3"], ["user/al", "2"]],
+        }, period
+        assert page.read_all(".total, .chart, .notes, #period") == [], period
 
 
 def test_a_limit_names_the_window_that_it_shows(page, node, axe):
