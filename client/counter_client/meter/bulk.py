@@ -55,7 +55,7 @@ def send_events(
             refused or not sent, this is `MayHaveCounted`, whatever the request's own error was.
     """
     outcomes: list[results.CountedOrError] = []
-    for group in split_batches(events, MAX_EVENTS, count_bytes=len):
+    for group in split_batches(events, MAX_EVENTS, MAX_BATCH_BYTES, count_bytes=len):
         body = f'{{"events": [{",".join(group)}]}}'.encode()
         request = Request("POST", "/events", body=body, has_events=True)
         try:

@@ -108,7 +108,8 @@ def test_a_stopped_command_tells_the_truth_and_its_advice_finishes_the_job(
     run, run_until, connect, shared_node, tmp_path, monkeypatch, job, phase, cause
 ):
     monkeypatch.setenv("COUNTER_TOKEN", "admin")
-    monkeypatch.setattr("counter_client.values.MAX_BATCH_BYTES", 250)  # at least three batches
+    for module in ("values", "cli.mover.writing"):  # This makes at least three batches.
+        monkeypatch.setattr(f"counter_client.{module}.MAX_BATCH_BYTES", 250)
     counters = connect(shared_node)
     site = secrets.token_hex(8)
     root = f"views/site:{site}/"

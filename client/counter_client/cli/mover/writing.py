@@ -4,7 +4,7 @@ from json.encoder import encode_basestring_ascii
 
 from ...errors import Refused
 from ...problems import Problem
-from ...values import MAX_BATCH_ROWS, Row, split_batches
+from ...values import MAX_BATCH_BYTES, MAX_BATCH_ROWS, Row, split_batches
 from ..bulk.client import BulkClient
 from ..output import excerpt
 from .reading import Move
@@ -31,7 +31,7 @@ def split_moves(moves: list[Move]) -> list[list[Move]]:
     def count_bytes(move: Move) -> int:
         return len(encode_basestring_ascii(move.old + move.new)) + 2 * MAX_ROW_BYTES
 
-    return list(split_batches(moves, MAX_BATCH_ROWS // 2, count_bytes))
+    return list(split_batches(moves, MAX_BATCH_ROWS // 2, MAX_BATCH_BYTES, count_bytes))
 
 
 def check_moves(counters: BulkClient, batch: list[Move]) -> None:
