@@ -15,9 +15,11 @@ import {ApiError, FORBIDDEN, UNAUTHORIZED} from "dashboard/api.js";
 
 // Any token may list one counter. The timeout, in seconds, is below the page's own for a request.
 const FRESH_READ = {limit: 1, fresh: "active", timeout: 3};
-// A peer that only other nodes can reach stays active, and makes every fresh read fail. So give up
-// after a few minutes. The banner then still warns of that peer.
+// If fresh reads keep failing, the page gives up after a few minutes. A peer that only other nodes
+// can reach stays active, and makes every such read fail. So beside such a peer, the page gives up
+// after about 20 seconds, and leaves it to the banner's warning of that peer.
 const MAX_FAILED_READS = 60;
+const MAX_POLLS_WITH_UNREACHABLE_PEER = 4;
 const ALL_NODES = Infinity;
 
 /** Tracks whether the node that served the page may lack writes that its peers can send it. */
@@ -26,6 +28,7 @@ export class CatchUp {
   #nodesCovered = ALL_NODES; // How many nodes' writes this node is known to have.
   #hasPeers = false;
   #failedReads = 0;
+  #pollsWithUnreachablePeer = 0; // In a row, and since the last outage or fresh read.
   #showsOldNumbers = false; // Whether the numbers on the page are older than the last fresh read.
 
   /** Whether the numbers on the page may lack writes that the node has missed. */
@@ -49,6 +52,8 @@ export class CatchUp {
 
     const deadPeers = peers.filter(peer => peer.state === "dead").length;
     const activeNodes = 1 + peers.length - deadPeers;
+    const hasUnreachablePeer = activeNodes > this.#nodesUp;
+    this.#pollsWithUnreachablePeer = hasUnreachablePeer ? this.#pollsWithUnreachablePeer + 1 : 0;
     if (deadPeers > 0) {
       // A dead peer may be counting behind a partition, so its return calls for a fresh read.
       this.#nodesCovered = Math.min(this.#nodesCovered, activeNodes);
@@ -80,7 +85,10 @@ export class CatchUp {
       // A refusal is no reason to sign in again. If the token is invalid, the other reads say so.
       const isRefused = error.status === UNAUTHORIZED || error.status === FORBIDDEN;
       this.#failedReads += 1;
-      if (isRefused || this.#failedReads >= MAX_FAILED_READS) this.#setNodesCovered(this.#nodesUp);
+      const isHopeless =
+        this.#failedReads >= MAX_FAILED_READS ||
+        this.#pollsWithUnreachablePeer >= MAX_POLLS_WITH_UNREACHABLE_PEER;
+      if (isRefused || isHopeless) this.#setNodesCovered(this.#nodesUp);
       return false;
     }
   }
@@ -88,5 +96,6 @@ export class CatchUp {
   #setNodesCovered(count) {
     this.#nodesCovered = count;
     this.#failedReads = 0;
+    this.#pollsWithUnreachablePeer = 0;
   }
 }

@@ -46,9 +46,16 @@ const STORIES = {
   "a partition heals": [{peers: [dead]}, {peers: [up], nodes: 2}, {peers: [up]}],
   "a peer stays active but unreachable": [
     OUTAGE,
-    ...Array(60).fill({peers: [up, silent], status: 504}),
+    ...Array(4).fill({peers: [up, silent], status: 504}),
     {peers: [up, silent]},
   ],
+  "a peer misses a heartbeat during a long fetch": [
+    OUTAGE,
+    ...Array(10).fill({peers: [up], status: 504}),
+    {peers: [silent], status: 504},
+    {peers: [up], nodes: 2},
+  ],
+  "the reads keep failing": [OUTAGE, ...Array(60).fill({peers: [up], status: 504}), {peers: [up]}],
   "the node restarts alone, and is then called": [
     OUTAGE,
     {peers: []},
