@@ -18,9 +18,7 @@ const PATH_ENDING = /\/+(index\.html?)?$/; // This is no part of a page's name.
 // Every page's name has a slash, but only that of the home page, views/@1d, ends in one.
 const HOME_PAGE = "/@1d";
 const MAX_PARAMETERS = 64; // Each costs the node a search.
-// count_views.js cuts a page's name at 240 bytes, which include a site's part, such as site:docs/.
-// An address does not tell that part's length, so the second cut leaves 60 bytes for it.
-const CUTS_IN_BYTES = [240, 180];
+const MAX_PAGE_BYTES = 240; // count_views.js cuts a page's name here, including a site's part.
 
 /** Return the URL that a text stands for, or null if the text is no address. */
 export function parseAddress(text) {
@@ -40,11 +38,13 @@ export function parseAddress(text) {
 /**
  * Return the names that the page at a URL may have, with the most specific first. Only the site
  * knows which parameters name a page, so the list has them all, then each, and then none.
+ * `site` is the chosen site, if any.
  */
-export function listPageNames(url) {
+export function listPageNames(url, site) {
   const route = parseHashRoute(url.hash);
   const path = url.pathname.replace(PATH_ENDING, "") || "/";
-  const page = decodeEscapes(route.path ? `${path}#${route.path}` : path);
+  const escapedPage = route.path ? `${path}#${route.path}` : path;
+  const page = decodeEscapes(escapedPage);
 
   const parameters = [...new URLSearchParams(`${url.search}&${route.query}`)]
     .filter(([key]) => !key.startsWith("utm_")) // These describe a campaign.
@@ -52,8 +52,10 @@ export function listPageNames(url) {
     .map(([key, value]) => `${key}=${value}`);
   const queries = parameters.length > 0 ? [parameters.toSorted().join("&"), ...parameters] : [];
 
-  const cutPages = CUTS_IN_BYTES.map(maxBytes => truncate(page, maxBytes));
-  const pages = page === "/" ? [HOME_PAGE] : [page, ...cutPages];
+  const siteBytes = site ? new TextEncoder().encode(`site:${site}/`).length : 0;
+  const cutPage = truncate(page, Math.max(MAX_PAGE_BYTES - siteBytes, 1));
+  // An application that counts the raw path keeps any escapes in lower case.
+  const pages = page === "/" ? [HOME_PAGE] : [page, formatName(escapedPage), cutPage];
   return [...new Set([...queries.map(query => `${page}?${query}`), ...pages])];
 }
 

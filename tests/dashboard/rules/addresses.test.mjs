@@ -18,7 +18,7 @@ const NAMES_BY_ADDRESS = {
   "[::1]:8000/pricing": ["/pricing"],
   "пример.рф/цены": ["/цены"],
   "उदाहरण.भारत/my post": ["/my post"],
-  "xn--e1afmkfd.xn--p1ai/%d1%8f%D1%8F": ["/яя"],
+  "xn--e1afmkfd.xn--p1ai/%d1%8f%D1%8F": ["/яя", "/%d1%8fя"],
   "example.com/100%25/%40ann/50%": ["/100%/@ann/50%"],
   "example.com/": ["/@1d"],
   "example.com:8443": ["/@1d"],

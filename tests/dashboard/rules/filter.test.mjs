@@ -279,7 +279,6 @@ testTable(
     [`views/${encodeURI(LONG)}`, `views/${LONG}@1d`],
     [encodeURI(LONG), `views/${LONG}@1d`],
     [`example.com/${encodeURI(LONG.repeat(4))}`, `views/${"я".repeat(120)}@1d`],
-    [`example.com/${LONG}${LONG}`, `views/site:docs/${"я".repeat(115)}@1d`],
     [`example.com/${"a@".repeat(100)}`, `views/${"a%40".repeat(60)}@1d`],
   ],
   async (pasted, name) => {
@@ -287,6 +286,22 @@ testTable(
     await assertOneTile(pasted, 7);
   },
 );
+
+test("within a site, a name is cut earlier", async () => {
+  await count({[`views/site:docs/${"я".repeat(115)}@1d`]: 7});
+  const [[_title, total]] = await loadTiles(`example.com/${LONG}${LONG}`, "docs");
+  assert.equal(total, 7);
+});
+
+test("a long address without views does not find its neighbors", async () => {
+  await count({[`views/${LONG}/one@1d`]: 1});
+  await assertTiles(`example.com/${LONG}/two`, {});
+});
+
+test("an address finds a name that has its escapes in lower case", async () => {
+  await count({"views/th%25c3%25a9@1d": 7});
+  await assertOneTile("https://example.com/th%c3%a9", 7);
+});
 
 test("a cut name is told from another with the same start", async () => {
   await count({[`views/${LONG}${"a".repeat(40)}@1d`]: 1, [`views/${LONG}b@1d`]: 2});
