@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import {afterEach, describe, test} from "node:test";
 
 import {encodeName, request} from "dashboard/api.js";
-import {applyFilter} from "dashboard/filter.js";
+import {adviseAfterMiss, applyFilter} from "dashboard/filter.js";
 import {loadPeriod} from "dashboard/periods.js";
 import {loadReport} from "dashboard/report.js";
 
@@ -146,6 +146,32 @@ testTable(
     await count(WEBSITE);
     await assertTiles(typed, {});
   },
+);
+
+testTable(
+  "the advice after a pattern without a match leads to the name",
+  [
+    ["blog*shoes", "shoes"],
+    ["*blog*shoes*", "shoes"],
+    ["blog * red", "red"],
+    ["views/blog*shoes@1d", "shoes@1d"],
+    ["red*@1d", "red"],
+  ],
+  async (typed, advised) => {
+    await count({"views/blog/red-shoes@1d": 7});
+    await assertTiles(typed, {});
+    assert.equal(
+      adviseAfterMiss(typed),
+      `To search within names, type only one part, such as “${advised}”.`,
+    );
+    await assertOneTile(advised, 7);
+  },
+);
+
+testTable(
+  "there is no advice without a part to search for, or without a pattern",
+  [["*"], ["*/*/*"], ["shoes"], ["example.com/shoes?_gl=1*a2"]],
+  typed => assert.equal(adviseAfterMiss(typed), ""),
 );
 
 // Escapes.
