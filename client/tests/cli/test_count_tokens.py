@@ -45,7 +45,7 @@ def test_the_client_adds_1_once_for_each_key(url, connect, owner):
 
 
 def test_other_amounts_and_options_stay_forbidden(url, connect, owner):
-    for arguments in {"amount": 2}, {"amount": 0}, {"amount": -1}, {"max": 5}:
+    for arguments in {"amount": 2}, {"amount": 0}, {"amount": -1}, {"max": 5}, {"key_ttl": 3600}:
         with pytest.raises(Refused, match="may not give an amount or other options"):
             connect(url).increment(VIEWS, **arguments)
     assert owner.count(VIEWS, last=2) == 0
@@ -66,7 +66,14 @@ def test_the_command_counts_but_prints_no_value_that_it_may_not_read(run, owner)
 
 
 @pytest.mark.parametrize(
-    "arguments, is_allowed", [([], True), ([2], False), (["--max=5"], False), (["--strict"], False)]
+    "arguments, is_allowed",
+    [
+        ([], True),
+        ([2], False),
+        (["--max=5"], False),
+        (["--strict"], False),
+        (["--key-ttl=600"], False),
+    ],
 )
 def test_the_advice_to_retry_mentions_the_minute_if_such_a_token_may_send_the_write(
     run, scripted_node, one_round, arguments, is_allowed
