@@ -193,7 +193,12 @@ def is_local(text: str) -> bool:
 
 def total_views(counts: Counter[str]) -> int:
     """Return the number of page views in a day's counts, ignoring referrers and campaigns."""
-    return sum(count for name, count in counts.items() if name.startswith("views/"))
+    return sum(select_views(counts).values())
+
+
+def select_views(counts: Counter[str]) -> dict[str, int]:
+    """Return the pages in a day's counts, without the referrers and campaigns."""
+    return {name: count for name, count in counts.items() if name.startswith("views/")}
 
 
 def list_most_common(counts: Counter[str]) -> str:
