@@ -454,6 +454,12 @@ def test_the_only_cluster_is_missed_by_one_alert_for_good(tmp_path, job):
 
 
 @pytest.mark.heavy
+def test_a_cluster_in_a_namespace_is_missed_by_one_alert(tmp_path):
+    faults = {'up{namespace="shop"}': "1x5 stale", "up": "_"}
+    run_alert_tests([make_alert_test("CounterNodesMissing", faults)], tmp_path)
+
+
+@pytest.mark.heavy
 def test_the_job_counter_is_missed_although_another_cluster_remains(tmp_path):
     test = make_alert_test("CounterNodesMissing", {"up": "1x5 stale"})
     test["input_series"] += make_alert_test(None, {}, job="counter:limits")["input_series"]
