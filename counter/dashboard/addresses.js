@@ -19,6 +19,7 @@ const PATH_ENDING = /\/+(index\.html?)?$/; // This is no part of a page's name.
 const HOME_PAGE = "/@1d";
 const MAX_PARAMETERS = 64; // Each costs the node a search.
 const MAX_PAGE_BYTES = 240; // count_views.js cuts a page's name here, including a site's part.
+const USUAL_MAX_SITE_BYTES = 60;
 
 /** Return the URL that a text stands for, or null if the text is no address. */
 export function parseAddress(text) {
@@ -52,11 +53,19 @@ export function listPageNames(url, site) {
     .map(([key, value]) => `${key}=${value}`);
   const queries = parameters.length > 0 ? [parameters.toSorted().join("&"), ...parameters] : [];
 
-  const siteBytes = site ? new TextEncoder().encode(`site:${site}/`).length : 0;
-  const cutPage = truncate(page, Math.max(MAX_PAGE_BYTES - siteBytes, 1));
   // An application that counts the raw path keeps any escapes in lower case.
-  const pages = page === "/" ? [HOME_PAGE] : [page, formatName(escapedPage), cutPage];
-  return [...new Set([...queries.map(query => `${page}?${query}`), ...pages])];
+  const pages = page === "/" ? [HOME_PAGE] : [page, formatName(escapedPage)];
+  const names = [...queries.map(query => `${page}?${query}`), ...pages];
+  return [...new Set(names.flatMap(name => [name, ...listCuts(name, site)]))];
+}
+
+/** Return what may be left of a name if it is so long that count_views.js has cut it. */
+function listCuts(name, site) {
+  const siteBytes = site ? new TextEncoder().encode(`site:${site}/`).length : 0;
+  const cut = truncate(name, Math.max(MAX_PAGE_BYTES - siteBytes, 1));
+  if (cut === name) return [];
+  // If no site is chosen, the page may still belong to one, whose part has an unknown length.
+  return site ? [cut] : [cut, truncate(name, MAX_PAGE_BYTES - USUAL_MAX_SITE_BYTES)];
 }
 
 /** Like formatName(), but also for escapes in lower case, which some sites have in their URLs. */

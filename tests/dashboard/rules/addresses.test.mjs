@@ -59,5 +59,5 @@ for (const text of OTHER_TEXTS) {
 test("a long query causes a bounded number of searches", () => {
   const query = Array.from({length: 1000}, (_, number) => `k${number}=1`).join("&");
   const names = listPageNames(parseAddress(`example.com/pricing?${query}`));
-  assert.deepEqual([names.length, names.at(-1)], [66, "/pricing"]);
+  assert.deepEqual([names.length, names.at(-1)], [68, "/pricing"]);
 });

@@ -305,6 +305,8 @@ testTable(
     [`views/${encodeURI(LONG)}`, `views/${LONG}@1d`],
     [encodeURI(LONG), `views/${LONG}@1d`],
     [`example.com/${encodeURI(LONG.repeat(4))}`, `views/${"я".repeat(120)}@1d`],
+    [`example.com/${LONG}${LONG}`, `views/site:docs/${"я".repeat(115)}@1d`],
+    [`example.com/?s=${"x".repeat(290)}`, `views/?s=${"x".repeat(237)}@1d`],
     [`example.com/${"a@".repeat(100)}`, `views/${"a%40".repeat(60)}@1d`],
   ],
   async (pasted, name) => {
@@ -315,7 +317,7 @@ testTable(
 
 test("within a site, a name is cut earlier", async () => {
   await count({[`views/site:docs/${"я".repeat(115)}@1d`]: 7});
-  const [[_title, total]] = await loadTiles(`example.com/${LONG}${LONG}`, "docs");
+  const [[_title, total]] = await loadTiles(`example.com/${"я".repeat(118)}`, "docs");
   assert.equal(total, 7);
 });
 
