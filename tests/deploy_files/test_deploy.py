@@ -454,9 +454,15 @@ def test_the_only_cluster_is_missed_by_one_alert_for_good(tmp_path, job):
 
 
 @pytest.mark.heavy
-def test_a_cluster_in_a_namespace_is_missed_by_one_alert(tmp_path):
+def test_a_cluster_in_a_namespace_is_missed_by_one_alert_and_without_a_gap(tmp_path):
     faults = {'up{namespace="shop"}': "1x5 stale", "up": "_"}
-    run_alert_tests([make_alert_test("CounterNodesMissing", faults)], tmp_path)
+    test = make_alert_test("CounterNodesMissing", faults)
+    firing = 'group(ALERTS{alertname="CounterNodesMissing",alertstate="firing"})'
+    test["promql_expr_test"] += [
+        {"expr": firing, "eval_time": f"{minute}m", "exp_samples": [{"value": 1}]}
+        for minute in range(55, 75)
+    ]
+    run_alert_tests([test], tmp_path)
 
 
 @pytest.mark.heavy
