@@ -55,8 +55,12 @@ export function listPageNames(url, site) {
 
   // An application that counts the raw path keeps any escapes in lower case.
   const pages = page === "/" ? [HOME_PAGE] : [page, formatName(escapedPage)];
-  const names = [...queries.map(query => `${page}?${query}`), ...pages];
-  return [...new Set(names.flatMap(name => [name, ...listCuts(name, site)]))];
+  const withCuts = name => [name, ...listCuts(name, site)];
+  // A cut that ends before the query would match other pages, and hide the page's own name.
+  const withQueries = queries
+    .flatMap(query => withCuts(`${page}?${query}`))
+    .filter(name => name.length > page.length);
+  return [...new Set([...withQueries, ...pages.flatMap(withCuts)])];
 }
 
 /** Return what may be left of a name if it is so long that count_views.js has cut it. */

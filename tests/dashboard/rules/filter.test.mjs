@@ -321,6 +321,11 @@ test("within a site, a name is cut earlier", async () => {
   assert.equal(total, 7);
 });
 
+test("a query does not make a long address find its neighbors", async () => {
+  await count({[`views/${LONG}/one@1d`]: 1, [`views/${LONG}/two@1d`]: 2});
+  await assertOneTile(`example.com/${LONG}/one?fbclid=${"x".repeat(61)}`, 1);
+});
+
 test("a long address without views does not find its neighbors", async () => {
   await count({[`views/${LONG}/one@1d`]: 1});
   await assertTiles(`example.com/${LONG}/two`, {});
