@@ -17,6 +17,7 @@ write owner
 count page views/@1d
 count page visitors/@1d:unique
 count page limits:@1m
+count - clicks/@1d
 """
 VIEWS = "views/home@1d"
 VISITORS = "visitors/home@1d:unique"
@@ -49,6 +50,14 @@ def test_other_amounts_and_options_stay_forbidden(url, connect, owner):
         with pytest.raises(Refused, match="may not give an amount or other options"):
             connect(url).increment(VIEWS, **arguments)
     assert owner.count(VIEWS, last=2) == 0
+
+
+def test_a_job_without_its_token_does_not_count_as_a_visitor(url, connect, owner, monkeypatch):
+    monkeypatch.delenv("COUNTER_TOKEN")
+    with pytest.raises(Refused, match="Bearer TOKEN"):
+        connect(url).increment("clicks/buy@1d", key="click-1")
+    owner.increment("clicks/buy@1d", key="click-1")
+    assert owner.count("clicks/buy@1d", last=2) == 1
 
 
 def test_a_limiter_that_cannot_see_its_count_admits_nothing(url):
