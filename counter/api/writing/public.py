@@ -20,7 +20,7 @@ from counter.api.writing import idempotency, preconditions, writes
 from counter.errors import Rejected
 from counter.http.exchange import Response
 from counter.model.names import Name, parse_name, suffix_of
-from counter.node.access import Grant, covers
+from counter.node.access import Grant
 from counter.node.node import Node
 from counter.store.operations import Write
 
@@ -79,7 +79,7 @@ def show_script(node: Node, request: Request) -> Response:
 def _find_overflow(grant: Grant, name: Name) -> Name | None:
     """Return the overflow counter for a name, or None if no `count` permission covers the name."""
     for rule in grant.count:
-        if covers(rule.plain_prefixes, name) and name.suffix == suffix_of(rule.suffix):
+        if rule.covers(name) and name.suffix == suffix_of(rule.suffix):
             # For the whole name `views`, the first is views/, so the rule covers this counter too.
             return parse_name(f"{rule.plain_prefixes[0]}{OVERFLOW}{rule.suffix}")
     return None
@@ -89,7 +89,7 @@ def _explain_denial(grant: Grant, name: Name) -> Rejected:
     """Return the error for a name that no permission covers, with the prefix that would."""
     denial = grant.denial(f"increment {name.text}")
     for rule in grant.count:
-        if covers(rule.plain_prefixes, name):
+        if rule.covers(name):
             _, at_sign, suffix = name.counter.partition("@")
             advice = (
                 f"the count permission for {rule.prefix}{rule.suffix} covers only one kind of"

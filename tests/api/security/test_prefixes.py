@@ -1,5 +1,8 @@
 """Which counters a token's prefix covers, as for tokens/acme beside tokens/acme-labs."""
 
+import itertools
+import random
+
 import pytest
 
 from counter_server import ROUTES
@@ -62,6 +65,22 @@ def test_the_pages_of_a_listing_name_only_covered_counters(node):
     for name, following in zip(OWN, [*OWN[1:], None], strict=True):
         page = node.get(f"/counts?limit=1&start={name}", headers=ACME).json()
         assert page == {"counts": {name: 1}, "next": following}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_overlapping_lines_cover_each_of_their_counters_once(start_with_tokens, seed):
+    texts = ["a" + "".join(end) for n in range(4) for end in itertools.product("a-/", repeat=n)]
+    lines = random.Random(seed).sample(texts, 8)
+    node = start_with_tokens("write owner\n" + "".join(f"read acme {line}\n" for line in lines))
+    node.post("/increments", json=dict.fromkeys(texts, 1), headers=OWNER).raise_for_status()
+
+    plain_prefixes = tuple(f"{line}/" if line.endswith("a") else line for line in lines)
+    covered = sorted(name for name in texts if name in lines or name.startswith(plain_prefixes))
+    for text in texts:
+        assert node.get(f"/counts?name={text}", headers=ACME).ok == (text in covered)
+        assert list(list_counts(node, f"start={text}")) == [n for n in covered if n >= text]
+        if under := [name for name in covered if name.startswith(text)]:
+            assert list(list_counts(node, f"prefix={text}")) == under
 
 
 def test_a_longer_prefix_in_the_query_leaves_out_the_counter_itself(node):
