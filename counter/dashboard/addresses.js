@@ -31,9 +31,8 @@ export function parseAddress(text) {
   const host = hostAndPort.replace(/:\d+$/, "");
   if (!HOSTS.some(pattern => pattern.test(host))) return null;
 
-  // With nothing after it, bing.com or logo.png is more likely a part of a name.
-  const mayBeName = host === address && !/^www\./i.test(host);
-  return mayBeName ? null : URL.parse(`https://${address}`);
+  // With nothing after it, www.bing.com or logo.png may well be a referrer or a part of a name.
+  return hostAndPort === address ? null : URL.parse(`https://${address}`);
 }
 
 /**

@@ -21,8 +21,7 @@ const NAMES_BY_ADDRESS = {
   "xn--e1afmkfd.xn--p1ai/%d1%8f%D1%8F": ["/яя", "/%d1%8fя"],
   "example.com/100%25/%40ann/50%": ["/100%/@ann/50%"],
   "example.com/": ["/@1d"],
-  "example.com:8443": ["/@1d"],
-  "www.example.com": ["/@1d"],
+  "www.example.com:8443/": ["/@1d"],
   "example.com?p=12&utm_source=x": ["/?p=12", "/@1d"],
   "example.com/shop?b=2&a=1": ["/shop?a=1&b=2", "/shop?b=2", "/shop?a=1", "/shop"],
   "example.com/#/": ["/@1d"],
@@ -40,6 +39,8 @@ for (const [address, names] of Object.entries(NAMES_BY_ADDRESS)) {
 const OTHER_TEXTS = [
   "/",
   "bing.com",
+  "www.bing.com",
+  "john.doe:1",
   "logo.png",
   "localhost",
   "v1.2/x",
