@@ -10,7 +10,7 @@ import contextlib
 import ipaddress
 import re
 from collections import Counter, defaultdict
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, timedelta
 
 import click
 
@@ -145,6 +145,11 @@ class LogTally:
         for parameter in set(PARAMETER.findall(request.url)):
             if parameter not in self._site.page_parameters:
                 self._ignored_parameters[parameter] += 1
+
+    @property
+    def duration(self) -> timedelta:
+        """The time between the earliest and the latest request to the site."""
+        return self._last_time - self._first_time
 
     def describe_partial_day(self, day: date) -> str | None:
         """If the logs begin or end during `day`, and so may cover only part of it, say when."""
