@@ -1,5 +1,7 @@
 """The dashboard in Firefox. The other tests run in Chromium."""
 
+import itertools
+
 import pytest
 
 from tests.helpers import start_firefox, wait_until
@@ -7,17 +9,20 @@ from tests.helpers import start_firefox, wait_until
 pytestmark = pytest.mark.heavy
 
 
-@pytest.fixture
-def page(tmp_path, monkeypatch):
-    """Firefox, which downloads to `tmp_path`."""
+@pytest.fixture(scope="module")
+def page(tmp_path_factory):
+    """Firefox, which the tests share because it takes seconds to start."""
     from tests.dashboard.page import Page  # needs Selenium, which is optional
 
     # Firefox saves to the folder Downloads in its home.
-    monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
-    downloads = tmp_path / "Downloads"
+    home = tmp_path_factory.mktemp("firefox")
+    downloads = home / "Downloads"
     downloads.mkdir()
-    with start_firefox() as browser:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HOME", str(home))
+        patch.delenv("XDG_CONFIG_HOME", raising=False)
+        browser = start_firefox()
+    with browser:
         yield Page(browser, downloads)
 
 
@@ -48,3 +53,26 @@ def test_user_filters_goes_back_edits_and_downloads(page, noon, node):
     page.click(".confirm")
     page.wait_for_total(1250)
     assert page.download() == ["name,start,count", "views/page30@1d,2026-12-15T00:00:00Z,1250"]
+
+
+# Returns the red values of the pixels down the middle of a PNG image.
+READ_MIDDLE_COLUMN = """
+const [png, done] = arguments;
+createImageBitmap(new Blob([Uint8Array.fromBase64(png)])).then(image => {
+  const context = new OffscreenCanvas(image.width, image.height).getContext("2d");
+  context.drawImage(image, 0, 0);
+  const {data} = context.getImageData(image.width / 2, 0, 1, image.height);
+  done([...data].filter((_, index) => index % 4 === 0));
+});
+"""
+
+
+def test_partial_bar_is_drawn_with_stripes(page, node):
+    node.post("/increment/views@1d").raise_for_status()
+    page.open(node, "counter=views@1d&period=7-days")
+    png = page.find(".partial").screenshot_as_base64
+    reds = page.browser.execute_async_script(READ_MIDDLE_COLUMN, png)
+
+    middle = (min(reds) + max(reds)) / 2
+    bands = list(itertools.groupby(red > middle for red in reds))
+    assert len(reds) / len(bands) < 5  # the average height of a stripe or a gap, in pixels
