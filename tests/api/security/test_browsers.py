@@ -108,7 +108,16 @@ def test_allowed_origin_can_read_responses_errors_and_streams(cors_node):
 
 def test_allowed_origin_can_read_the_headers_for_retries(cors_node):
     headers = cors_node.post("/increment", headers=FROM_SHOP).headers
-    assert headers["Access-Control-Expose-Headers"] == "Retry-After, Idempotent-Replayed"
+    assert "Retry-After, Idempotent-Replayed" in headers["Access-Control-Expose-Headers"]
+
+
+def test_allowed_origin_can_check_that_an_export_is_complete(cors_node):
+    preflight = cors_node.options("/counts?format=csv", headers=FROM_SHOP)
+    assert "Prefer" in preflight.headers["Access-Control-Allow-Headers"].split(", ")
+
+    export = cors_node.get("/counts?format=csv", headers=FROM_SHOP | {"Prefer": "end=empty-line"})
+    assert export.headers["Preference-Applied"] == "end=empty-line"
+    assert "Preference-Applied" in export.headers["Access-Control-Expose-Headers"].split(", ")
 
 
 def test_other_origins_cannot_write_or_read_responses(cors_node):
