@@ -16,7 +16,7 @@ def is_node_result(request: Request, response: Response) -> bool:
 
     The result is False for every response to a route that is not listed here.
     """
-    if request.query.get("format") == "csv":
+    if request.is_export:
         return response.body.startswith(CSV_HEADER)
 
     match request.route, response.fields:
