@@ -11,7 +11,7 @@ spec:
     matchLabels: {app: counter}
   podMetricsEndpoints:
     - port: http
-      interval: 15s  # The alerts need 1m or less.
+      interval: 15s  # The alerts need 30s or less.
       relabelings:
         - sourceLabels: [__meta_kubernetes_namespace]
           targetLabel: job

@@ -454,15 +454,27 @@ def test_the_only_cluster_is_missed_by_one_alert_for_good(tmp_path, job):
 
 
 @pytest.mark.heavy
-def test_a_cluster_in_a_namespace_is_missed_by_one_alert_and_without_a_gap(tmp_path):
+@pytest.mark.parametrize("job", ["counter", "counter:shop"])
+def test_a_cluster_in_a_namespace_is_missed_by_one_alert_and_without_a_gap(tmp_path, job):
     faults = {'up{namespace="shop"}': "1x5 stale", "up": "_"}
-    test = make_alert_test("CounterNodesMissing", faults)
+    test = make_alert_test("CounterNodesMissing", faults, job=job)
     firing = 'group(ALERTS{alertname="CounterNodesMissing",alertstate="firing"})'
     test["promql_expr_test"] += [
         {"expr": firing, "eval_time": f"{minute}m", "exp_samples": [{"value": 1}]}
         for minute in range(55, 75)
     ]
     run_alert_tests([test], tmp_path)
+
+
+@pytest.mark.heavy
+def test_overload_is_reported_at_the_advised_interval_although_some_scrapes_fail(tmp_path):
+    """A failed scrape must leave two samples in rate()'s range, or it restarts the rule's `for`."""
+    [seconds] = re.findall(r"Scrape at least every (\d+)s", (DEPLOY / "alerts.yaml").read_text())
+    samples = " ".join("stale" if scrape % 6 == 5 else str(scrape) for scrape in range(80))
+    test = make_alert_test(
+        "CounterOverloaded", {"up": "1x80", "counter_writes_shed_total": samples}
+    )
+    run_alert_tests([test | {"interval": f"{seconds}s"}], tmp_path)
 
 
 @pytest.mark.heavy
