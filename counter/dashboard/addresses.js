@@ -14,6 +14,7 @@ const HOSTS = [
   /^\[[\da-f:.]+\]$/i,
   /^localhost$/i,
 ];
+const FILE_NAME = /\.([sx]?html?|php|aspx?|jsp|pdf)$/i; // None of these is a top-level domain.
 const PATH_ENDING = /\/+(index\.html?)?$/; // This is no part of a page's name.
 // Every page's name has a slash, but only that of the home page, views/@1d, ends in one.
 const HOME_PAGE = "/@1d";
@@ -32,7 +33,10 @@ export function parseAddress(text) {
   if (!HOSTS.some(pattern => pattern.test(host))) return null;
 
   // With nothing after it, www.bing.com or logo.png may well be a referrer or a part of a name.
-  return hostAndPort === address ? null : URL.parse(`https://${address}`);
+  if (hostAndPort === address) return null;
+
+  // In pricing.html#faq, what looks like a host is the path.
+  return URL.parse(FILE_NAME.test(host) ? `https://example.com/${address}` : `https://${address}`);
 }
 
 /**

@@ -28,6 +28,13 @@ const NAMES_BY_ADDRESS = {
   "example.com/#!/docs/": ["/#/docs"],
   "example.com/app/#/docs?tab=2#intro": ["/app#/docs?tab=2", "/app#/docs"],
   "example.com/app#top?tab=2": ["/app"],
+  "pricing.html#faq": ["/pricing.html"],
+  "Pricing.HTM?utm_source=x": ["/Pricing.HTM"],
+  "shop.php?item=7": ["/shop.php?item=7", "/shop.php"],
+  "manual.v2.pdf#page=3": ["/manual.v2.pdf"],
+  "index.html#faq": ["/@1d"],
+  "example.com#faq": ["/@1d"],
+  "html.example.ph/pricing": ["/pricing"],
 };
 
 for (const [address, names] of Object.entries(NAMES_BY_ADDRESS)) {
@@ -42,6 +49,7 @@ const OTHER_TEXTS = [
   "www.bing.com",
   "john.doe:1",
   "logo.png",
+  "pricing.html",
   "localhost",
   "v1.2/x",
   "gpt-4.1/large",

@@ -294,6 +294,30 @@ testTable(
   },
 );
 
+test("a file name with an anchor finds its own page, and never the home page", async () => {
+  await count({"views/@1d": 500, "views/pricing.html@1d": 7});
+  await assertTiles("pricing.html#faq", {"views with “/pricing.html”": 7});
+  await assertTiles("about.html#team", {});
+});
+
+testTable(
+  "the end of its name finds the home page, whichever names contain the host",
+  [
+    ["/@1d", "", {"views with “/@1d”": 3}],
+    ["/@1d", "docs", {"views/site:docs with “/@1d”": 2}],
+  ],
+  async (typed, site, totals) => {
+    await count({
+      "views/@1d": 1,
+      "views/site:docs/@1d": 2,
+      "views/site:docs/pricing@1d": 4,
+      "referrers/docs.example.com@1d": 8,
+      "links/https://example.com/pricing@1d": 16,
+    });
+    await assertTiles(typed, totals, site);
+  },
+);
+
 const LONG = "я".repeat(100);
 
 testTable(
