@@ -29,5 +29,13 @@ def caddy_line(
     return json.dumps(entry) + "\n"
 
 
+def hourly_views(start, stop):
+    """Return a view for each hour in a range, counted from the start of day(4)."""
+    return [
+        log_line(days_ago=4 - hour // 24, time=f"{hour % 24:02}:10:00 +0000")
+        for hour in range(start, stop)
+    ]
+
+
 def day(days_ago):
     return NOW.date() - timedelta(days=days_ago)

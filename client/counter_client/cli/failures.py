@@ -30,7 +30,7 @@ class ExitStatus(enum.IntEnum):
     USAGE = 2
     UNHEALTHY = 3
     NOT_SAFE_YET = 4
-    INCOMPLETE_DAY = 5
+    VIEWS_DIFFER = 5
     UNREACHABLE = 69
     MAY_HAVE_COUNTED = 75
     INTERRUPTED = 130

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import parse_qs, quote, unquote
 
-from .formats import LogEntry, SkippedLine, parse_address
+from .formats import LogEntry, SkippedLine, parse_address, parse_line
 
 VIEW_STATUSES = (200, 304)  # 304 means that the browser showed the page from its cache.
 IGNORED = "addresses in --ignore"  # A reason for SkippedLine, which tally.py looks up.
@@ -115,6 +115,22 @@ class PageView(NamedTuple):
 
     page: str
     sources: list[str]
+
+
+def is_view(line: str, site: SiteOptions) -> bool:
+    """Return whether a line of a log is a page view of the site, on any day."""
+    try:
+        request = parse_line(line)
+        find_view(request, site)
+    except SkippedLine:
+        return False
+    return not find_other_site(request, site)
+
+
+def find_other_site(request: LogEntry, site: SiteOptions) -> str | None:
+    """Return the virtual host of a request in a shared log, if that host is not in --site."""
+    host = site_name(request.host) if request.host and site.hosts else None
+    return None if host in site.hosts else host
 
 
 def find_view(request: LogEntry, site: SiteOptions) -> PageView:
