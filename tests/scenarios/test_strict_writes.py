@@ -21,7 +21,7 @@ from tests.simulation.scheduler import Process
 
 WAITING_FOR_H1 = (
     "has stopped strict writes, which wait for h1:1;"
-    " make those nodes reachable, or forget any that are gone for good"
+    " make those nodes reachable, or run `counter forget` for any that are gone for good"
 )
 several_seeds = pytest.mark.parametrize("network", range(3), indirect=True)
 
