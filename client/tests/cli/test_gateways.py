@@ -1,6 +1,10 @@
-"""The subcommands behind a gateway that answers with a 200 of its own."""
+"""The subcommands behind a gateway that answers with a 200 or a 429 of its own."""
+
+import itertools
 
 import pytest
+from counter_client.transport.messages import Response
+from counter_client.transport.node import Node
 from scripted_node import INCREMENT_ID, response
 
 ONLY_ID = response(200, {"id": INCREMENT_ID})
@@ -42,3 +46,24 @@ def test_the_check_for_a_split_cluster_skips_a_proxys_response(run, scripted_nod
 def test_a_write_may_have_counted(run, scripted_node, one_round, command, actions, advice):
     status, _, errors = run(*command, "--servers", scripted_node(*actions))
     assert (status, "not from a node" in errors, advice in errors) == (75, True, True)
+
+
+def test_an_import_finishes_although_every_other_request_gets_429(
+    run, counters, monkeypatch, tmp_path
+):
+    exchange, is_refused = Node._exchange, itertools.cycle([True, False])
+
+    def throttle(*arguments):
+        return Response(429, "Too Many Requests", {}) if next(is_refused) else exchange(*arguments)
+
+    monkeypatch.setattr(Node, "_exchange", throttle)
+    path = tmp_path / "counts.csv"
+    path.write_text("name,count\n" + "".join(f"throttled/{n},1\n" for n in range(2500)))
+    assert run("import", path).status == 0
+    assert counters.sum("throttled/").total == 2500
+
+
+def test_a_bulk_command_says_how_to_wait_for_longer(run, scripted_node):
+    gateway = scripted_node(response(429, content_type="text/html", Retry_After=90))
+    status, _, errors = run("delete", "--prefix", "x", "--yes", "--servers", gateway)
+    assert (status, "raise --timeout well above 90" in errors) == (1, True)

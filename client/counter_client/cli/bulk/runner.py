@@ -28,6 +28,7 @@ import click
 
 from ...errors import CounterError, NotCounted, Refused
 from ...problems import Problem
+from ...transport.results import is_throttled
 from ..base import Command
 from ..failures import ExitStatus, Stop, describe_error, fail, raise_interrupt, status_of
 from ..output import excerpt, show_progress, warn
@@ -143,6 +144,10 @@ class Runner:
         elif not self._items_written and not self.counters.has_counted:
             status = status_of(error)
             phase = Phase.CHECK if isinstance(error, NotCounted) else phase
+        if is_throttled(error):
+            seconds = max(error.retry_after, self.counters.deadline)
+            advice = f"to wait for it, raise --timeout well above {seconds:g}"
+            lines.append(f"a gateway limits the rate of requests; {advice}")
         if status is ExitStatus.REFUSED:
             self.remedy = f"resolve that, and {self.remedy}"
         fail(status, *lines, self._advise(phase))
