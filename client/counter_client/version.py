@@ -1,3 +1,3 @@
 """The version of the client."""
 
-__version__ = "7.3.0"
+__version__ = "7.4.0"

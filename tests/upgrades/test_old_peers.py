@@ -79,7 +79,7 @@ def test_a_first_node_without_seeds_waits_if_it_has_skipped_5_4(
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("has_data_files", [False, True])
-@pytest.mark.parametrize("version", ["7.0", "7.1", "7.2"])
+@pytest.mark.parametrize("version", ["7.0", "7.1", "7.2", "7.3"])
 def test_a_cluster_is_upgraded_and_downgraded_one_node_at_a_time(
     version, has_data_files, start_process, restart, tmp_path
 ):
