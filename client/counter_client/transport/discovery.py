@@ -16,6 +16,7 @@ from typing import Any
 from ..errors import CounterError, Refused
 from .messages import Request
 from .node import Node
+from .results import is_throttled
 
 POLL_INTERVAL_S = 0.25
 SHARE_OF_DEADLINE = 0.25  # The fraction of a call's deadline that is budgeted for this check.
@@ -56,9 +57,25 @@ def _find_disconnected_pair(nodes: list[Node], probe_timeout: float) -> tuple[st
         # Skip a node that fails to respond. It may have been retired but left in the client's list,
         # and must not block every fresh read.
         with contextlib.suppress(CounterError):
-            views[node.url] = node.send(Request("GET", "/peers"), probe_timeout).fields
+            views[node.url] = _probe(node, probe_timeout)
 
     for (url, view), (other_url, other) in combinations(views.items(), 2):
         if not knows(view, other) and not knows(other, view):
             return url, other_url
     return None
+
+
+def _probe(node: Node, timeout: float) -> View:
+    """Return a node's view, or raise `CounterError`.
+
+    This waits for a gateway's 429, as the request after the check will. Skipping the node instead
+    would let that request succeed unchecked.
+    """
+    gives_up_at = time.monotonic() + timeout
+    while True:
+        try:
+            return node.send(Request("GET", "/peers"), timeout).fields
+        except Refused as error:
+            if not is_throttled(error) or time.monotonic() + POLL_INTERVAL_S > gives_up_at:
+                raise
+        time.sleep(POLL_INTERVAL_S)

@@ -4,6 +4,7 @@ import time
 
 import pytest
 from counter_client import Meter, Refused
+from scripted_node import response
 
 from tests.helpers import UNREACHABLE
 
@@ -20,6 +21,12 @@ def test_a_stray_node_is_named(shared_node, shared_cluster, connect, read):
         with pytest.raises(Refused, match="check --peers") as caught:
             READS[read](connect(*servers))
         assert shared_node in str(caught.value)
+
+
+def test_a_stray_node_is_named_although_its_gateway_throttles(shared_node, scripted_node, connect):
+    stray = scripted_node(response(429), response(200, {"self": {"id": "stray"}, "peers": []}))
+    with pytest.raises(Refused, match="check --peers"):
+        connect(shared_node, stray).count("discovery/a", fresh=True)
 
 
 def test_a_strict_write_is_refused_while_a_stray_node_could_admit_the_limit_again(
