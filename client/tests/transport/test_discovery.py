@@ -29,6 +29,15 @@ def test_a_stray_node_is_named_although_its_gateway_throttles(shared_node, scrip
         connect(shared_node, stray).count("discovery/a", fresh=True)
 
 
+@pytest.mark.parametrize("retry_after, fail_fast", [(3600, False), (0, True)])
+def test_a_throttled_node_is_skipped_if_the_caller_cannot_wait(
+    shared_node, scripted_node, connect, retry_after, fail_fast
+):
+    gateway = scripted_node(response(429, Retry_After=retry_after))
+    assert connect(shared_node, gateway, fail_fast=fail_fast).count("discovery/a", fresh=True) == 0
+    assert len(gateway.requests) == 1
+
+
 def test_a_strict_write_is_refused_while_a_stray_node_could_admit_the_limit_again(
     shared_node, shared_cluster, connect
 ):
