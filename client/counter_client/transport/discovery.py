@@ -7,14 +7,12 @@ those of box2. Neither node can detect the mistake, but a client that lists both
 A client with several URLs checks before `fresh=True` reads, exports, and its first strict write.
 """
 
-import contextlib
 import time
 from collections.abc import Mapping
 from itertools import combinations
 from typing import Any
 
 from ..errors import CounterError, Refused
-from .failover import Failover
 from .messages import Request
 from .node import Node
 from .results import is_throttled
@@ -26,20 +24,70 @@ MAX_WAIT_S = 2.0  # The peers of a node that has just restarted find it within a
 View = Mapping[str, Any]  # A node's view of the cluster, which is its response to GET /peers.
 
 
-def require_one_cluster(failover: Failover, deadline: float) -> None:
-    """Raise `Refused` if two of the nodes still do not know each other after a short wait.
+class ClusterCheck:
+    """The check before one request. Not thread-safe.
 
-    `deadline` is the number of seconds allowed for the whole call, of which this check is one step.
+    A node whose gateway answers with 429 is skipped at first. If the request gets a 429 too, it
+    waits and then succeeds, which must not let it escape the check. So the check runs again before
+    each such retry, and then asks the nodes that it has skipped.
+
+    Attributes:
+        has_passed: Whether the check has found no fault, and no 429 has made it skip a node.
     """
-    budget = SHARE_OF_DEADLINE * deadline
-    gives_up_at = time.monotonic() + min(budget, MAX_WAIT_S)
-    while urls := _find_disconnected_pair(failover, probe_timeout=budget / len(failover.nodes)):
-        if time.monotonic() + POLL_INTERVAL_S > gives_up_at:
-            raise Refused(
-                f"{' and '.join(urls)} have not discovered each other, so each has only part"
-                " of the counts; check --peers on both"
-            )
-        time.sleep(POLL_INTERVAL_S)  # Poll, since nodes send no event when they discover a peer.
+
+    def __init__(self, nodes: list[Node]) -> None:
+        self.has_passed = False
+        self._nodes = nodes
+        self._unasked = nodes if len(nodes) > 1 else []
+        self._views: dict[str, View] = {}  # by URL
+
+    def guard(self, request: Request, deadline: float) -> float:
+        """Check now and before the request's retries. Return what is left of `deadline` seconds."""
+        began_at = time.monotonic()
+        self._run(deadline)
+        request.before_retry = self._run
+        return deadline - (time.monotonic() - began_at)
+
+    def _run(self, deadline: float) -> None:
+        """Raise `Refused` if two of the nodes still do not know each other after a short wait.
+
+        `deadline` is the number of seconds left for the whole call, of which this is one step.
+        """
+        if deadline <= 0:
+            return
+        budget = SHARE_OF_DEADLINE * deadline
+        probe_timeout = budget / len(self._nodes)
+        gives_up_at = time.monotonic() + min(budget, MAX_WAIT_S)
+
+        self._ask(self._unasked, probe_timeout)
+        while urls := self._find_disconnected_pair():
+            if time.monotonic() + POLL_INTERVAL_S > gives_up_at:
+                raise Refused(
+                    f"{' and '.join(urls)} have not discovered each other, so each has only part"
+                    " of the counts; check --peers on both"
+                )
+            time.sleep(POLL_INTERVAL_S)  # Nodes send no event when they discover a peer.
+            self._ask(self._nodes, probe_timeout)
+        self.has_passed = not self._unasked
+
+    def _ask(self, nodes: list[Node], timeout: float) -> None:
+        """Update the views of some nodes."""
+        self._unasked = []
+        for node in nodes:
+            try:
+                self._views[node.url] = node.send(Request("GET", "/peers"), timeout).fields
+            except CounterError as error:
+                if is_throttled(error):
+                    self._unasked.append(node)
+                else:  # A retired node may still be in the list, and must not block every read.
+                    self._views.pop(node.url, None)
+
+    def _find_disconnected_pair(self) -> tuple[str, str] | None:
+        """Return the URLs of two nodes of which neither knows the other, or None."""
+        for (url, view), (other_url, other) in combinations(self._views.items(), 2):
+            if not knows(view, other) and not knows(other, view):
+                return url, other_url
+        return None
 
 
 def knows(view: View, other: View) -> bool:
@@ -49,40 +97,3 @@ def knows(view: View, other: View) -> bool:
     """
     known_ids = [node["id"] for node in (view["self"], *view["peers"])]
     return other["self"]["id"] in known_ids
-
-
-def _find_disconnected_pair(failover: Failover, probe_timeout: float) -> tuple[str, str] | None:
-    """Return the URLs of two nodes of which neither knows the other, or None."""
-    views = {}
-    for node in failover.nodes:
-        # Skip a node that fails to respond. It may have been retired but left in the client's list,
-        # and must not block every fresh read.
-        with contextlib.suppress(CounterError):
-            views[node.url] = _probe(failover, node, probe_timeout)
-
-    for (url, view), (other_url, other) in combinations(views.items(), 2):
-        if not knows(view, other) and not knows(other, view):
-            return url, other_url
-    return None
-
-
-def _probe(failover: Failover, node: Node, timeout: float) -> View:
-    """Return a node's view, or raise `CounterError`.
-
-    This retries after a gateway's 429, by the same rule as the request that follows the check.
-    Skipping the node instead would let that request succeed unchecked.
-    """
-    gives_up_at = time.monotonic() + timeout
-    refusals = 0
-    while True:
-        try:
-            return node.send(Request("GET", "/peers"), timeout).fields
-        except Refused as error:
-            refusals += 1
-            time_left = gives_up_at - time.monotonic()
-            pause = failover.choose_pause_after_429(
-                error.retry_after, refusals=refusals, time_left=time_left, deadline=timeout
-            )
-            if not is_throttled(error) or pause is None:
-                raise
-        time.sleep(pause)

@@ -4,7 +4,7 @@ import time
 
 import pytest
 from counter_client import Meter, Refused
-from scripted_node import response
+from scripted_node import COUNTED, response
 
 from tests.helpers import UNREACHABLE
 
@@ -23,18 +23,35 @@ def test_a_stray_node_is_named(shared_node, shared_cluster, connect, read):
         assert shared_node in str(caught.value)
 
 
-def test_a_stray_node_is_named_although_its_gateway_throttles(shared_node, scripted_node, connect):
-    stray = scripted_node(response(429), response(200, {"self": {"id": "stray"}, "peers": []}))
-    with pytest.raises(Refused, match="check --peers"):
-        connect(shared_node, stray).count("discovery/a", fresh=True)
+def view_of(node_id, *peers):
+    return response(200, {"self": {"id": node_id}, "peers": [{"id": peer} for peer in peers]})
 
 
-@pytest.mark.parametrize("retry_after, fail_fast", [(3600, False), (0, True)])
-def test_a_throttled_node_is_skipped_if_the_caller_cannot_wait(
-    shared_node, scripted_node, connect, retry_after, fail_fast
-):
-    gateway = scripted_node(response(429, Retry_After=retry_after))
-    assert connect(shared_node, gateway, fail_fast=fail_fast).count("discovery/a", fresh=True) == 0
+@pytest.mark.parametrize(
+    "call",
+    [READS["count"], lambda counters: counters.increment("seats", max=1, strict=True)],
+    ids=["read", "strict write"],
+)
+def test_a_retry_after_a_429_does_not_escape_the_check(scripted_node, connect, call):
+    first = scripted_node(view_of("first"), response(429), view_of("first"))
+    stray = scripted_node(response(429), view_of("stray"))
+    counters = connect(first, stray)
+    for _ in range(2):
+        with pytest.raises(Refused, match="check --peers"):
+            call(counters)
+
+
+def test_a_retry_after_a_429_asks_no_node_twice(scripted_node, connect):
+    """The probes could otherwise use up a tight rate limit before each retry."""
+    first = scripted_node(view_of("first", "second"), response(429), response(429), COUNTED)
+    second = scripted_node(response(429), view_of("second", "first"))
+    assert connect(first, second).count("x", fresh=True) == 7
+    assert (len(first.requests), len(second.requests)) == (4, 2)
+
+
+def test_a_throttled_node_does_not_hold_up_a_read_at_another(shared_node, scripted_node, connect):
+    gateway = scripted_node(response(429))
+    assert connect(shared_node, gateway).count("discovery/a", fresh=True) == 0
     assert len(gateway.requests) == 1
 
 
