@@ -32,7 +32,7 @@ class ClusterCheck:
     each such retry, and then asks the nodes that it has skipped.
 
     Attributes:
-        has_passed: Whether the check has found no fault, and no 429 has made it skip a node.
+        has_passed: Whether the check has run, and has found no fault so far.
     """
 
     def __init__(self, nodes: list[Node]) -> None:
@@ -53,7 +53,7 @@ class ClusterCheck:
 
         `deadline` is the number of seconds left for the whole call, of which this is one step.
         """
-        if deadline <= 0:
+        if deadline <= 0:  # The request will not be sent either.
             return
         budget = SHARE_OF_DEADLINE * deadline
         probe_timeout = budget / len(self._nodes)
@@ -62,13 +62,14 @@ class ClusterCheck:
         self._ask(self._unasked, probe_timeout)
         while urls := self._find_disconnected_pair():
             if time.monotonic() + POLL_INTERVAL_S > gives_up_at:
+                self.has_passed = False
                 raise Refused(
                     f"{' and '.join(urls)} have not discovered each other, so each has only part"
                     " of the counts; check --peers on both"
                 )
             time.sleep(POLL_INTERVAL_S)  # Nodes send no event when they discover a peer.
             self._ask(self._nodes, probe_timeout)
-        self.has_passed = not self._unasked
+        self.has_passed = True
 
     def _ask(self, nodes: list[Node], timeout: float) -> None:
         """Update the views of some nodes."""

@@ -4,6 +4,7 @@ import time
 
 import pytest
 from counter_client import Meter, Refused
+from counter_client.transport.discovery import ClusterCheck
 from scripted_node import COUNTED, response
 
 from tests.helpers import UNREACHABLE
@@ -53,6 +54,33 @@ def test_a_throttled_node_does_not_hold_up_a_read_at_another(shared_node, script
     gateway = scripted_node(response(429))
     assert connect(shared_node, gateway).count("discovery/a", fresh=True) == 0
     assert len(gateway.requests) == 1
+
+
+def test_a_throttled_probe_is_not_repeated_for_each_strict_write(scripted_node, connect):
+    gateway = scripted_node(response(429))
+    counters = connect(scripted_node(view_of("first"), COUNTED), gateway, fail_fast=True)
+    assert [counters.increment("seats", strict=True) for _ in range(3)] == [7] * 3
+    assert len(gateway.requests) == 1
+
+
+def test_a_finished_check_counts_although_a_later_one_is_running(
+    shared_cluster, connect, monkeypatch
+):
+    """With a frozen node, the checks of several threads would otherwise overlap forever."""
+    counters = connect(*shared_cluster)
+    checks, guard = [], ClusterCheck.guard
+
+    def interleave(check, request, deadline):
+        checks.append(check)
+        if len(checks) == 2:
+            raise InterruptedError  # This check never finishes.
+        with pytest.raises(InterruptedError):
+            counters.increment("discovery/overlap", strict=True)
+        return guard(check, request, deadline)
+
+    monkeypatch.setattr(ClusterCheck, "guard", interleave)
+    assert [counters.increment("discovery/overlap", strict=True) for _ in range(2)] == [1, 2]
+    assert len(checks) == 2
 
 
 def test_a_strict_write_is_refused_while_a_stray_node_could_admit_the_limit_again(
